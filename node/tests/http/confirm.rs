@@ -1,18 +1,14 @@
 //! `confirm=everywhere` over HTTP: which verifiers count, which leases must expire first, and what
 //! is refused before anything is done.
 
-use crate::client::HttpReply;
 use crate::feed::Events;
-use crate::node::{HttpNode, KEY, start_in, wait_until};
+use crate::node::{HttpNode, KEY, start_with_default_timers};
 use serde_json::{Value, json};
-use std::io::Write as _;
-use std::net::TcpStream;
-
-/// How many confirmations may be under way on a node.
-const CONFIRMS_MAX: usize = curfew_consensus::raft::CONFIRMS_MAX;
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 impl HttpNode {
-    fn everywhere(&self, user: &str) -> HttpReply {
+    fn everywhere(&self, user: &str) -> HttpResponse {
         self.post(
             "/v1/sessions/revoke",
             &json!({"user_id": user, "confirm": "everywhere"}),
@@ -57,7 +53,7 @@ fn parts(confirmed: &Value) -> (Value, Value) {
 
 #[test]
 fn confirmation_is_early_when_all_have_acknowledged() {
-    let (node, _stopper) = start_in("http-confirm");
+    let (node, _stopper) = start_with_default_timers("http-confirm");
     node.settled();
     node.verifier(KEY, "?ack=1");
     let billing = node.api_key("billing", &["revocations:read"]);
@@ -144,7 +140,7 @@ fn confirmation_is_early_when_all_have_acknowledged() {
 
 #[test]
 fn confirmation_names_verifiers_that_did_not_acknowledge() {
-    let (node, _stopper) = start_in("http-confirm-timer");
+    let (node, _stopper) = start_with_default_timers("http-confirm-timer");
     node.settled();
     let billing = node.api_key("billing", &["revocations:read"]);
     let _silent = Events::open_as(&billing.key, node, "?ack=1&stale=ask", "");
@@ -176,7 +172,7 @@ fn confirmation_names_verifiers_that_did_not_acknowledge() {
 }
 
 /// The events of a response, each with its data.
-fn events(reply: &HttpReply) -> Vec<(&str, Value)> {
+fn events(reply: &HttpResponse) -> Vec<(&str, Value)> {
     assert_eq!(
         reply.header("content-type"),
         Some("text/event-stream"),
@@ -198,7 +194,7 @@ fn events(reply: &HttpReply) -> Vec<(&str, Value)> {
 
 #[test]
 fn watched_confirmation_tells_each_report() {
-    let (node, _stopper) = start_in("http-confirm-watched");
+    let (node, _stopper) = start_with_default_timers("http-confirm-watched");
     node.settled();
     node.verifier(KEY, "?ack=1");
     let billing = node.api_key("billing", &["revocations:read"]);
@@ -266,7 +262,7 @@ fn watched_confirmation_tells_each_report() {
 
 #[test]
 fn repeated_revocation_is_confirmed_again() {
-    let (node, _stopper) = start_in("http-confirm-again");
+    let (node, _stopper) = start_with_default_timers("http-confirm-again");
     node.settled();
     let session = node.start("ada");
     let revoke = |body: &Value| {
@@ -324,7 +320,7 @@ fn repeated_revocation_is_confirmed_again() {
 
 #[test]
 fn invalid_confirmation_is_refused_before_the_write() {
-    let (node, _stopper) = start_in("http-confirm-refused");
+    let (node, _stopper) = start_with_default_timers("http-confirm-refused");
     let session = node.start("ada");
     let refused = |body: Value| {
         node.post("/v1/sessions/revoke", &body)
@@ -364,43 +360,4 @@ fn invalid_confirmation_is_refused_before_the_write() {
         node.get(&format!("/v1/sessions/{}", session.id)).body["session"]["status"],
         "active"
     );
-}
-
-#[test]
-fn too_many_confirmations_are_refused_before_the_write() {
-    let (node, _stopper) = start_in("http-confirm-full");
-    // A node that has run for less than `max_staleness` confirms by the timer only. So this bound
-    // keeps all of them waiting.
-    node.ask(
-        "PUT",
-        "/admin/v1/policy",
-        Some(&json!({"max_staleness_ms": 15_000})),
-    )
-    .expect(200, "");
-    let session = node.start("ada");
-    let body = json!({"user_id": "nobody", "confirm": "everywhere"}).to_string();
-    let ask = |_| {
-        let mut socket = TcpStream::connect(node.api).expect("the node listens");
-        let head = format!(
-            "POST /v1/sessions/revoke HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {KEY}\r\nContent-Type: application/json\r\n"
-        );
-        write!(socket, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).expect("the request");
-        socket
-    };
-    let under_way = || node.metric("curfew_revocation_confirms_under_way");
-    let waiting: Vec<TcpStream> = (0..CONFIRMS_MAX).map(ask).collect();
-    wait_until("all places are taken", || {
-        under_way() == CONFIRMS_MAX as f64
-    });
-    let reply = node.everywhere("ada").expect(503, "overloaded");
-    assert!(reply.header("retry-after").is_some());
-    assert_eq!(
-        node.get(&format!("/v1/sessions/{}", session.id)).body["session"]["status"],
-        "active",
-        "what was refused was not done"
-    );
-    drop(waiting);
-    // The server notices a closed connection only when it sends the response. The timer makes it do
-    // that at the latest.
-    wait_until("all places are free", || under_way() == 0.0);
 }

@@ -1,12 +1,12 @@
 //! Checks the OpenAPI document and docs/reference/http-api.md against the node. Every route and every
 //! error code is documented, and every example gets the response that the document shows.
 
-use crate::client::HttpReply;
 use crate::node::{HttpNode, KEY, node, start_in};
 use curfew_http::{ROUTES, RouteAccess};
 use curfew_service::error::Kind;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use test_support::http::HttpResponse;
 
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 
@@ -130,7 +130,7 @@ const TELLING: [&str; 12] = [
 /// Fails when a route has answered with a status or a header that `/openapi.json` does not declare.
 /// `client::send` calls this for every response.
 #[track_caller]
-pub(crate) fn must_be_declared(method: &str, target: &str, reply: &HttpReply) {
+pub(crate) fn must_be_declared(method: &str, target: &str, reply: &HttpResponse) {
     let (method, path) = (
         if method == "HEAD" { "GET" } else { method },
         target.split('?').next().unwrap_or(target),
@@ -148,7 +148,7 @@ pub(crate) fn must_be_declared(method: &str, target: &str, reply: &HttpReply) {
     };
     // With these codes, the other listener has the route.
     let is_answer_of_route =
-        route.listeners.len() > 1 || !matches!(reply.code(), "not_found" | "method_not_allowed");
+        route.listeners.len() > 1 || !matches!(reply.problem(), "not_found" | "method_not_allowed");
     assert!(
         !is_answer_of_route || route.statuses().contains(&reply.status),
         "{method} {target} is not to answer {reply:?}"
@@ -307,7 +307,7 @@ fn every_example_is_answered_as_it_shows() {
     stopper.stop().expect("the node stops");
 }
 
-fn ask(node: HttpNode, key: &str, request: &str) -> HttpReply {
+fn ask(node: HttpNode, key: &str, request: &str) -> HttpResponse {
     let (head, body) = request.split_once('\n').unwrap_or((request, ""));
     let (method, target) = head.split_once(' ').expect("a method and a path");
     if target.starts_with("/oauth2/") {

@@ -1,10 +1,11 @@
 //! What a node checks before a route does its work: path, method, API key, parameters and headers.
 
-use crate::client::{send, send_raw};
+use crate::client::send;
 use crate::documented::fits;
 use crate::node::{KEY, node};
 use curfew_http::{ListenerName, ROUTES, Route, RouteAccess};
 use serde_json::json;
+use test_support::http::send_raw;
 
 /// The path of the route, with an example in place of each parameter.
 pub(crate) fn path(route: &Route) -> String {

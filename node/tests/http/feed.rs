@@ -4,12 +4,12 @@ use crate::node::{HttpNode, KEY, node};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
+use test_support::http::{HttpResponse, read_head};
 
 /// An open stream of events.
 pub(crate) struct Events {
     lines: BufReader<TcpStream>,
-    head: String,
+    pub(crate) head: HttpResponse,
 }
 
 #[derive(Debug)]
@@ -25,23 +25,14 @@ impl Events {
     }
 
     pub(crate) fn open_as(key: &str, node: HttpNode, query: &str, header: &str) -> Self {
-        let mut socket = TcpStream::connect(node.api).expect("the node listens");
-        socket
-            .set_read_timeout(Some(Duration::from_secs(10)))
-            .expect("a timeout");
+        let mut socket = test_support::connect(node.api).expect("the node listens");
         let request = format!(
             "GET /v1/revocations/stream{query} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {key}\r\n{header}\r\n"
         );
         socket.write_all(request.as_bytes()).expect("the request");
         let mut lines = BufReader::new(socket);
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            assert!(lines.read_line(&mut head).expect("a head") > 0, "{head}");
-        }
-        Self {
-            lines,
-            head: head.to_ascii_lowercase(),
-        }
+        let head = read_head(&mut lines).expect("a response head");
+        Self { lines, head }
     }
 
     /// Reads until the stream ends. Fails if the body is broken off.
@@ -49,7 +40,7 @@ impl Events {
         let mut rest = String::new();
         self.lines
             .read_to_string(&mut rest)
-            .expect("the stream ends before the reader's patience does");
+            .expect("the stream ends");
         assert!(
             rest.ends_with("0\r\n\r\n"),
             "the body was broken off: {rest:?}"
@@ -100,17 +91,13 @@ impl Events {
 fn stream_sends_hello_heartbeats_and_revocations() {
     let node = node();
     let mut events = Events::open(node, "?ack=1&stale=fail_closed&nonce=n-1", "");
-    for header in [
-        "200 ok",
-        "content-type: text/event-stream",
-        "cache-control: no-store",
-        "x-accel-buffering: no",
+    assert_eq!(events.head.status, 200);
+    for (name, value) in [
+        ("content-type", "text/event-stream"),
+        ("cache-control", "no-store"),
+        ("x-accel-buffering", "no"),
     ] {
-        assert!(
-            events.head.contains(header),
-            "{header} is not in {}",
-            events.head
-        );
+        assert_eq!(events.head.header(name), Some(value), "{name}");
     }
     let hello = events.next();
     assert_eq!(

@@ -1,10 +1,11 @@
 //! Forward authentication: a reverse proxy asks a node about each request.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::node::{HttpNode, node};
 use serde_json::json;
+use test_support::http::HttpResponse;
 
-fn ask(node: HttpNode, method: &str, path: &str, headers: &[(&str, &str)]) -> HttpReply {
+fn ask(node: HttpNode, method: &str, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
     send(node.api, method, path, headers, b"")
 }
 

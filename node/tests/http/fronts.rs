@@ -1,9 +1,10 @@
 //! A node behind a proxy that it trusts, with an issuer that has a path.
 
 use crate::client::send;
-use crate::node::{HttpNode, KEY, start_with, wait_until};
+use crate::node::{HttpNode, KEY, start_with};
 use crate::watch;
 use serde_json::json;
+use test_support::wait_until;
 
 const ISSUER: &str = "https://id.example.com/auth";
 
@@ -27,6 +28,7 @@ fn proxied_node_knows_clients_and_issuer() {
 
 fn audit_log_names_the_client(node: HttpNode) {
     let bearer = format!("Bearer {KEY}");
+    let mut sent = Vec::new();
     for (at, (name, value, client)) in [
         (
             "X-Forwarded-For",
@@ -44,9 +46,10 @@ fn audit_log_names_the_client(node: HttpNode) {
     .into_iter()
     .enumerate()
     {
-        let body = json!({"user_id": "fronts-1", "dry_run": true}).to_string();
         for (listener, to) in [("api", node.api), ("admin", node.admin)] {
             let id = format!("req-fronts-{listener}-{at}");
+            // The audit log would merge equal calls, so each one names a different user.
+            let body = json!({"user_id": id, "dry_run": true}).to_string();
             let headers = [
                 ("Authorization", bearer.as_str()),
                 ("Content-Type", "application/json"),
@@ -54,24 +57,23 @@ fn audit_log_names_the_client(node: HttpNode) {
                 (name, value),
             ];
             send(to, "POST", "/v1/sessions/revoke", &headers, body.as_bytes()).expect(200, "");
-            let mut found = None;
-            wait_until(&id, || {
-                let log = node.get("/admin/v1/audit?limit=1000").expect(200, "").body;
-                found = log["entries"]
-                    .as_array()
-                    .and_then(|all| all.iter().find(|entry| entry["request_id"] == *id))
-                    .map(|entry| entry["client"].clone());
-                found.is_some()
-            });
-            assert_eq!(found, Some(json!(client)), "{name}: {value}");
-            let lines = watch::lines_with(&id);
-            assert!(
-                lines
-                    .iter()
-                    .any(|line| line.contains(&format!("client={client}"))),
-                "{lines:?}"
-            );
+            sent.push((id, client));
         }
+    }
+    for (id, client) in sent {
+        let entry = wait_until(&id, || {
+            let log = node.get("/admin/v1/audit?limit=1000").expect(200, "").body;
+            let mut entries = log["entries"].as_array()?.iter();
+            entries.find(|entry| entry["request_id"] == *id).cloned()
+        });
+        assert_eq!(entry["client"], client, "{id}");
+        let lines = watch::lines_with(&id);
+        assert!(
+            lines
+                .iter()
+                .any(|line| line.contains(&format!("client={client}"))),
+            "{lines:?}"
+        );
     }
 }
 

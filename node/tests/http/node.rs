@@ -1,11 +1,10 @@
 //! One node in this process, shared by all tests. Each test has its own users.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::watch;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
-use curfew_platform::clock::Clock;
 use curfew_server::config::{Config, Listen};
 use curfew_state::View;
 use curfew_telemetry::Telemetry;
@@ -15,11 +14,10 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{OnceLock, mpsc};
-use std::time::Duration;
+use test_support::http::HttpResponse;
+use test_support::redis::RedisClient;
+use test_support::{DEADLINE, wait_until};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-
-/// Longer than a node needs to start.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The root key of the node.
 pub(crate) const KEY: &str = "a-root-key-for-the-stories-of-http";
@@ -64,7 +62,7 @@ impl Stopper {
     pub(crate) fn stop(self) -> Result<(), String> {
         self.stop.send(()).expect("the node runs");
         self.stopped
-            .recv_timeout(PATIENCE)
+            .recv_timeout(DEADLINE)
             .expect("the node stopped")
     }
 }
@@ -72,6 +70,15 @@ impl Stopper {
 /// Starts a node with an empty directory of this name, on its own threads and on free ports.
 pub(crate) fn start_in(name: &str) -> (HttpNode, Stopper) {
     start_with(name, |_| {})
+}
+
+/// Like [`start_in`], but with the default timers. A confirmed revocation on a new node waits for
+/// `max_staleness_ms`, which is five times as long with the relaxed timers.
+pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, Stopper) {
+    start_with(name, |config| {
+        let default = Config::default();
+        (config.raft, config.policy) = (default.raft, default.policy);
+    })
 }
 
 /// Like [`start_in`], with other settings.
@@ -108,7 +115,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
             let _ = ended.send(running.stop().await);
         });
     });
-    let (addresses, view) = addresses.recv_timeout(PATIENCE).expect("the node started");
+    let (addresses, view) = addresses.recv_timeout(DEADLINE).expect("the node started");
     let node = HttpNode {
         api: addresses.api,
         admin: addresses.admin,
@@ -157,17 +164,6 @@ fn forms(pkcs8: &[u8]) -> Vec<String> {
     forms
 }
 
-/// Waits until `fact` is true.
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut fact: impl FnMut() -> bool) {
-    let clock = Clock::system();
-    let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
-    while !fact() {
-        assert!(clock.boot() < until, "waited in vain until {what}");
-        curfew_platform::clock::wait::sleep_thread(Duration::from_millis(1));
-    }
-}
-
 fn config(dir: &Path) -> Config {
     let key_file = dir.join("root.key");
     std::fs::write(&key_file, KEY).expect("the key is written");
@@ -186,6 +182,13 @@ fn config(dir: &Path) -> Config {
     }
     config.peer.listen = Some(Listen::loopback(0));
     config.store.ballast_bytes = 0;
+    // With relaxed timers, a node on a busy machine stays fresh.
+    config.raft.heartbeat_ms = 250;
+    config.raft.election_min_ms = 2_000;
+    config.raft.election_max_ms = 3_000;
+    config.raft.refresh_interval_ms = 500;
+    let policy = &mut config.policy.0;
+    policy.set_number("max_staleness_ms", Some(10_000));
     config
 }
 
@@ -199,7 +202,7 @@ pub(crate) fn fresh_dir(name: &str) -> PathBuf {
 
 impl HttpNode {
     /// Sends a request with the root key, and with a JSON body if there is one.
-    pub(crate) fn ask(&self, method: &str, target: &str, body: Option<&Value>) -> HttpReply {
+    pub(crate) fn ask(&self, method: &str, target: &str, body: Option<&Value>) -> HttpResponse {
         self.ask_with(method, target, &[], body)
     }
 
@@ -210,7 +213,7 @@ impl HttpNode {
         target: &str,
         more: &[(&str, &str)],
         body: Option<&Value>,
-    ) -> HttpReply {
+    ) -> HttpResponse {
         self.ask_by(KEY, method, target, more, body)
     }
 
@@ -221,7 +224,7 @@ impl HttpNode {
         method: &str,
         target: &str,
         body: Option<&Value>,
-    ) -> HttpReply {
+    ) -> HttpResponse {
         self.ask_by(key, method, target, &[], body)
     }
 
@@ -232,7 +235,7 @@ impl HttpNode {
         target: &str,
         more: &[(&str, &str)],
         body: Option<&Value>,
-    ) -> HttpReply {
+    ) -> HttpResponse {
         let to = if ["/admin", "/metrics", "/console"]
             .iter()
             .any(|start| target.starts_with(start))
@@ -255,12 +258,23 @@ impl HttpNode {
         send(to, method, target, &headers, text.as_bytes())
     }
 
-    pub(crate) fn post(&self, target: &str, body: &Value) -> HttpReply {
+    pub(crate) fn post(&self, target: &str, body: &Value) -> HttpResponse {
         self.ask("POST", target, Some(body))
     }
 
-    pub(crate) fn get(&self, target: &str) -> HttpReply {
+    pub(crate) fn get(&self, target: &str) -> HttpResponse {
         self.ask("GET", target, None)
+    }
+
+    /// Connects to the `redis` listener without logging in.
+    pub(crate) fn anonymous_redis(&self) -> RedisClient {
+        RedisClient::open(self.redis.expect("the listener is on"))
+    }
+
+    /// Connects to the `redis` listener with this API key.
+    #[track_caller]
+    pub(crate) fn redis_as(&self, key: &str) -> RedisClient {
+        RedisClient::log_in(self.redis.expect("the listener is on"), key)
     }
 
     /// Makes an API key with these scopes.
@@ -300,7 +314,7 @@ impl HttpNode {
         }
     }
 
-    pub(crate) fn authenticate(&self, body: &Value) -> HttpReply {
+    pub(crate) fn authenticate(&self, body: &Value) -> HttpResponse {
         self.post("/v1/sessions/authenticate", body)
     }
 }

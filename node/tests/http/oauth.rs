@@ -1,14 +1,15 @@
 //! OAuth clients that know only the issuer: metadata, introspection and revocation.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::node::{HttpNode, HttpSession, KEY, NewApiKey, node};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
 
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 
-fn ask(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> HttpReply {
+fn ask(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> HttpResponse {
     send(
         node.api,
         "POST",
@@ -18,7 +19,7 @@ fn ask(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> Http
     )
 }
 
-fn introspect(node: HttpNode, key: &str, token: &str) -> HttpReply {
+fn introspect(node: HttpNode, key: &str, token: &str) -> HttpResponse {
     ask(
         node,
         "/oauth2/introspect",

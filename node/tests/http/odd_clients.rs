@@ -1,10 +1,10 @@
 //! Unusual requests that real clients send.
 
-use crate::client::{send, send_raw};
+use crate::client::send;
 use crate::node::{KEY, node};
 use serde_json::json;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use test_support::http::send_raw;
 
 /// Java's `HttpClient` offers HTTP/2 with each request on a new connection.
 #[test]
@@ -118,7 +118,7 @@ fn chunks_without_bytes_are_no_body() {
 #[test]
 fn http_10_client_gets_an_unchunked_stream() {
     let node = node();
-    let mut socket = TcpStream::connect(node.api).expect("it listens");
+    let mut socket = test_support::connect(node.api).expect("it listens");
     socket
         .write_all(
             format!("GET /v1/revocations/stream HTTP/1.0\r\nAuthorization: Bearer {KEY}\r\n\r\n")

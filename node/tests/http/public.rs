@@ -96,7 +96,7 @@ fn each_algorithm_has_its_own_jwks() {
 }
 
 #[test]
-fn openssl_verifies_with_the_published_pem() {
+fn published_pem_verifies_a_jwt() {
     let node = node();
     let session = node.start("public-pem");
     let (message, signature) = session.jwt.rsplit_once('.').expect("a jwt");
@@ -150,7 +150,7 @@ fn decode(part: &str) -> Vec<u8> {
         .expect("base64url")
 }
 
-/// Whether the ES256 signature is valid: by openssl, or by aws-lc where openssl is not installed.
+/// Whether the ES256 signature is valid. The `process` tests repeat this check with OpenSSL.
 fn verified(pem: &str, message: &str, signature: &[u8]) -> bool {
     use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
     use base64::Engine as _;
@@ -159,55 +159,9 @@ fn verified(pem: &str, message: &str, signature: &[u8]) -> bool {
         .decode(lines)
         .expect("base64");
     // The point is the last 65 bytes of a SubjectPublicKeyInfo of P-256.
-    let by_us = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &spki[spki.len() - 65..])
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &spki[spki.len() - 65..])
         .verify(message.as_bytes(), signature)
-        .is_ok();
-    let Some(by_openssl) = openssl_says(pem, message, signature) else {
-        return by_us;
-    };
-    assert_eq!(by_us, by_openssl, "aws-lc and openssl disagree");
-    by_openssl
-}
-
-/// What `openssl dgst -verify` says; `None` where it is not installed.
-fn openssl_says(pem: &str, message: &str, signature: &[u8]) -> Option<bool> {
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = |name: &str, bytes: &[u8]| {
-        let path = dir.path().join(name);
-        std::fs::write(&path, bytes).expect("written");
-        path
-    };
-    let (r, s) = signature.split_at(32);
-    let integer = |number: &[u8]| {
-        let number = &number[number.iter().take_while(|byte| **byte == 0).count()..];
-        let sign: &[u8] = if number[0] >= 0x80 { &[0] } else { &[] };
-        [
-            &[2, u8::try_from(sign.len() + number.len()).expect("short")],
-            sign,
-            number,
-        ]
-        .concat()
-    };
-    let numbers = [integer(r), integer(s)].concat();
-    let der = [
-        &[0x30, u8::try_from(numbers.len()).expect("short")][..],
-        &numbers,
-    ]
-    .concat();
-    let mut openssl = std::process::Command::new("openssl");
-    openssl
-        .args(["dgst", "-sha256", "-verify"])
-        .arg(file("key.pem", pem.as_bytes()))
-        .arg("-signature")
-        .arg(file("signature", &der));
-    openssl.arg(file("message", message.as_bytes()));
-    match openssl.output() {
-        Ok(output) => Some(output.status.success()),
-        Err(error) => {
-            test_support::skip(&format!("the comparison with openssl: {error}"));
-            None
-        }
-    }
+        .is_ok()
 }
 
 #[test]

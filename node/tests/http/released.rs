@@ -5,9 +5,8 @@
 //! the sessions live for ten years, and an operator has accepted the clock, in case the last entry
 //! is older than 30 days.
 
-use crate::client::HttpReply;
-use crate::node::{HttpNode, Stopper, fresh_dir, run, wait_until};
-use crate::redis::{RedisClient, with_redis};
+use crate::node::{HttpNode, Stopper, fresh_dir, run};
+use crate::redis::with_redis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_consensus::raft::recover;
@@ -21,6 +20,8 @@ use serde_json::{Value, json};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 const ANNA: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
 const BEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
@@ -80,7 +81,7 @@ fn started(data_dir: PathBuf) -> (HttpNode, String, Stopper) {
 /// Checks that a released directory has the revocation of a session, and that a node has refused the
 /// session. The record of that ending is older than its retention. So a node deletes it a second after
 /// its start, and then does not know the session.
-fn assert_revoked(name: &str, token: &str, reply: &HttpReply) {
+fn assert_revoked(name: &str, token: &str, reply: &HttpResponse) {
     let settings = DataSettings {
         data_dir: copied(name, &format!("{name}-stored")),
         ballast_bytes: 0,
@@ -217,10 +218,10 @@ fn assert_stored_sessions(node: &HttpNode) {
             &keys[2..],
         ),
     ] {
-        let mut client = RedisClient::of_key(node, api_key);
+        let mut client = node.redis_as(api_key);
         let listed = client.say("KEYS *");
         for key in &keys {
-            let has_value = client.ask(&["GET", key]).contains(r#""basket":[1,2]"#);
+            let has_value = client.call(&["GET", key]).contains(r#""basket":[1,2]"#);
             let is_own = own.contains(key);
             assert_eq!(
                 (listed.contains(key), has_value),
@@ -261,10 +262,10 @@ fn directory_of_level_21_opens_whole_and_continues() {
     let (mut data_dir, long) = (copied("level-21", "level-21"), "long".repeat(2_000));
     for (expected, next) in [("first", "third"), ("third", "fourth")] {
         let (node, root, stopper) = started(data_dir.clone());
-        let mut client = RedisClient::of_key(&node, &root);
+        let mut client = node.redis_as(&root);
         for (number, text) in [(0, expected), (1, "second"), (2, &long), (7, "first")] {
             assert!(
-                client.ask(&["GET", &key(number)]).contains(text),
+                client.call(&["GET", &key(number)]).contains(text),
                 "{number}"
             );
         }
@@ -276,7 +277,7 @@ fn directory_of_level_21_opens_whole_and_continues() {
         let value = json!({"cookie": {}, "passport": {"user": "user-0"}, "text": next});
         assert!(
             client
-                .ask(&["SET", &key(0), &value.to_string()])
+                .call(&["SET", &key(0), &value.to_string()])
                 .contains("OK")
         );
         stopper.stop().expect("a clean stop");

@@ -1,13 +1,13 @@
 //! The scope of every route, checked on a real node. A key with all other scopes is refused, and
 //! the error names the missing scope. A key with this scope alone is accepted.
 
-use crate::client::HttpReply;
 use crate::doors::path;
 use crate::node::{HttpNode, NewApiKey, node};
 use curfew_http::{ROUTES, Route, RouteAccess};
 use curfew_service::scope::ApiScope;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use test_support::http::HttpResponse;
 
 /// For each scope, a key that has only this one, and a key that has all the others.
 struct ScopeKeys(BTreeMap<&'static str, (NewApiKey, NewApiKey)>);
@@ -53,7 +53,7 @@ fn scope_of(route: &Route) -> Option<&'static str> {
 }
 
 #[track_caller]
-fn assert_lacks(reply: HttpReply, scope: &str, what: &str) {
+fn assert_lacks(reply: HttpResponse, scope: &str, what: &str) {
     let reply = reply.expect(403, "insufficient_scope");
     assert!(reply.detail().contains(scope), "{what}: {reply:?}");
     let challenge =

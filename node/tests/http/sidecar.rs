@@ -1,7 +1,7 @@
 //! The sidecar against a node: the contract of its five paths.
 
-use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, HttpSession, node, wait_until};
+use crate::client::send;
+use crate::node::{HttpNode, HttpSession, node};
 use crate::watch;
 use curfew_server::sidecar::{Sidecar, SidecarSettings};
 use curfew_telemetry::Telemetry;
@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 /// One sidecar for all tests. Its API key may only follow the feed.
 fn sidecar() -> (HttpNode, SocketAddr) {
@@ -56,11 +58,11 @@ fn start_as(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
         });
     });
     address
-        .recv_timeout(Duration::from_secs(20))
+        .recv_timeout(test_support::DEADLINE)
         .expect("the sidecar started")
 }
 
-fn verify(sidecar: SocketAddr, body: &Value) -> HttpReply {
+fn verify(sidecar: SocketAddr, body: &Value) -> HttpResponse {
     send(
         sidecar,
         "POST",
@@ -343,7 +345,10 @@ fn stale_sidecar_judges_no_token() {
     let (node, _) = sidecar();
     let session = node.start("sidecar-2");
     // Nothing listens at this address.
-    let lonely = start(vec!["http://127.0.0.1:1".to_owned()], "no-key-at-all");
+    let lonely = start(
+        vec![format!("http://{}", test_support::free_address())],
+        "no-key-at-all",
+    );
     let stale = verify(lonely, &json!({ "jwt": session.jwt })).expect(503, "verifier_stale");
     assert!(
         stale.header("retry-after").is_some() && stale.header("www-authenticate").is_none(),

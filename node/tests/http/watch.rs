@@ -2,11 +2,11 @@
 //! every log line of the nodes of this process for all these secrets, also the lines of level
 //! `debug`.
 
-use crate::client::HttpReply;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use test_support::http::HttpResponse;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
@@ -177,7 +177,7 @@ pub(crate) fn learn<'a>(secrets: impl IntoIterator<Item = &'a str>, mark: usize)
 
 /// Adds the credentials of a request and the secrets of its response.
 #[track_caller]
-pub(crate) fn learn_from(headers: &[(&str, &str)], reply: &HttpReply, mark: usize) {
+pub(crate) fn learn_from(headers: &[(&str, &str)], reply: &HttpResponse, mark: usize) {
     let sent = headers.iter().filter(|(name, _)| {
         ["authorization", "idempotency-key"]
             .iter()

@@ -1,28 +1,10 @@
 //! Checks that each link and each mention of a page leads to something that exists.
 
-use super::{page, root};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use test_support::repository::{files, pages, root};
 
-/// Folders with what tools have built or fetched.
-const NOT_OURS: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
-
-/// The path of each file from the root of the repository.
-pub(super) fn files() -> Vec<String> {
-    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(root().join(&folder)).expect("the folder is there") {
-            let entry = entry.expect("an entry");
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let is_ours = !name.starts_with('.') && !NOT_OURS.contains(&&*name);
-            match entry.file_type().expect("a type") {
-                kind if is_ours && kind.is_dir() => folders.push(format!("{folder}{name}/")),
-                kind if is_ours && kind.is_file() => files.push(format!("{folder}{name}")),
-                _ => {}
-            }
-        }
-    }
-    files
-}
+const PICTURE_BYTES_MAX: u64 = 200 * 1024;
 
 /// Each file that is text, with its content.
 fn texts() -> impl Iterator<Item = (String, String)> {
@@ -45,14 +27,23 @@ fn follow<'a>(page: &str, link: &'a str) -> (PathBuf, Option<&'a str>) {
 }
 
 fn exists(file: &Path, anchor: Option<&str>) -> bool {
-    let has_heading = |anchor: &str| {
-        page::sections(file).iter().any(|section| {
-            let heading = section.heading.to_lowercase().replace(' ', "-");
-            let is_kept = |sign: &char| sign.is_alphanumeric() || ['-', '_'].contains(sign);
-            heading.chars().filter(is_kept).eq(anchor.chars())
-        })
-    };
-    file.exists() && anchor.is_none_or(has_heading)
+    file.exists() && anchor.is_none_or(|anchor| has_heading(file, anchor))
+}
+
+/// Whether a Markdown page has a heading with this anchor.
+pub(crate) fn has_heading(page: &Path, anchor: &str) -> bool {
+    let text = std::fs::read_to_string(page).expect("the page is there");
+    let mut is_code = false;
+    text.lines().map(str::trim_start).any(|line| {
+        is_code ^= line.starts_with("```");
+        !is_code && line.starts_with('#') && anchor_of(line) == anchor
+    })
+}
+
+fn anchor_of(heading: &str) -> String {
+    let title = heading.trim_start_matches(['#', ' ']).to_lowercase();
+    let is_kept = |sign: &char| sign.is_alphanumeric() || ['-', '_'].contains(sign);
+    title.replace(' ', "-").chars().filter(is_kept).collect()
 }
 
 fn links(text: &str) -> impl Iterator<Item = &str> {
@@ -127,4 +118,35 @@ fn paths_for_contributors_exist() {
             );
         }
     }
+}
+
+#[test]
+fn pictures_exist_and_are_small() {
+    let mut shown = BTreeSet::new();
+    for page in pages() {
+        let text = std::fs::read_to_string(root().join(&page)).expect("the page is there");
+        for picture in text
+            .split("![")
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once("](")?.1.split_once(')')?.0))
+        {
+            let file = root().join(&page).with_file_name(picture);
+            let size = std::fs::metadata(&file)
+                .unwrap_or_else(|error| panic!("{page} shows {picture}: {error}"))
+                .len();
+            assert!(
+                size < PICTURE_BYTES_MAX,
+                "{page} shows {picture}, which has {size} bytes, not less than {PICTURE_BYTES_MAX}"
+            );
+            shown.insert(file.file_name().expect("a name").to_owned());
+        }
+    }
+    let files = std::fs::read_dir(root().join("docs/pictures"))
+        .expect("the folder is there")
+        .map(|file| file.expect("a file").file_name());
+    assert_eq!(
+        files.collect::<BTreeSet<_>>(),
+        shown,
+        "each picture stands in a page"
+    );
 }

@@ -2,6 +2,7 @@
 //! state machine, and consistency between the code, the configuration files, and the documentation.
 
 mod golden;
+mod links;
 mod monitoring;
 mod reference;
 mod replay;

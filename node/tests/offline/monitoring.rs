@@ -3,20 +3,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+use crate::links::has_heading;
 use curfew_telemetry::names::{self, Metric, MetricKind};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use test_support::repository::root;
 
 /// The labels that Prometheus adds: to each scraped series, to buckets of histograms, and to
 /// alerts.
 const LABELS_OF_PROMETHEUS: &[&str] = &["instance", "job", "le", "alertname"];
-
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..")
-}
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
@@ -213,9 +208,7 @@ fn every_alert_says_what_to_do() {
             "{name} names no command"
         );
         let (file, section) = value(" runbook:").split_once('#').unwrap();
-        let has_section = read(file)
-            .lines()
-            .any(|line| line.starts_with('#') && anchor(line) == section);
+        let has_section = has_heading(&root().join(file), section);
         assert!(has_section, "{name}: {file} has no section #{section}");
         assert!(
             tests.contains(&format!("alertname: {name}\n")),
@@ -239,18 +232,6 @@ fn every_finding_is_documented_with_its_level() {
     assert_eq!(documented, in_code);
 }
 
-/// The anchor of a heading, as Markdown pages are linked.
-fn anchor(heading: &str) -> String {
-    let text = heading
-        .trim_start_matches('#')
-        .trim()
-        .to_lowercase()
-        .replace(' ', "-");
-    text.chars()
-        .filter(|letter| letter.is_alphanumeric() || ['-', '_'].contains(letter))
-        .collect()
-}
-
 #[test]
 fn every_metric_is_documented_with_its_labels() {
     let page = read("docs/reference/metrics.md");
@@ -266,55 +247,4 @@ fn every_metric_is_documented_with_its_labels() {
         ),
     };
     assert_eq!(documented, names::ALL.iter().map(name).collect());
-}
-
-/// Runs promtool in `configs/monitoring`, if it is installed.
-fn promtool(arguments: &[&str]) {
-    match Command::new("promtool")
-        .args(arguments)
-        .current_dir(root().join("configs/monitoring"))
-        .output()
-    {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            test_support::skip("promtool is not installed (Debian: package prometheus)");
-        }
-        ran => {
-            let output = ran.unwrap();
-            assert!(
-                output.status.success(),
-                "{}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
-        }
-    }
-}
-
-#[test]
-fn alert_rules_pass_their_tests() {
-    promtool(&["test", "rules", "alerts-test.yaml"]);
-}
-
-/// promtool checks no dashboards, so this test makes a rule of each query.
-#[test]
-fn queries_of_the_dashboard_are_valid() {
-    let queries = targets().into_iter().map(|target| {
-        target["expr"]
-            .as_str()
-            .unwrap()
-            .replace("$__rate_interval", "1m")
-    });
-    let rules: Vec<Value> = queries
-        .enumerate()
-        .map(|(at, query)| json!({"record": format!("query:{at}"), "expr": query}))
-        .collect();
-    let dir = tempfile::tempdir().unwrap();
-    let file: &Path = &dir.path().join("rules.yaml");
-    // Every JSON document is YAML too.
-    std::fs::write(
-        file,
-        json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string(),
-    )
-    .unwrap();
-    promtool(&["check", "rules", file.to_str().unwrap()]);
 }

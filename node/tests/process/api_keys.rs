@@ -1,36 +1,26 @@
 //! `curfew api-keys` with a real node, when the new key cannot be saved.
 
-use crate::node::ServeProcess;
+use crate::node::{CommandExt as _, curfew, curfew_after, serve};
 use std::path::Path;
 use std::process::{Command, Output};
+use test_support::ServeProcess;
 
-/// Runs the program, which may write nothing to files.
-const WRITES_NO_FILE: &str = "trap '' XFSZ && ulimit -f 0 && exec \"$0\" \"$@\"";
+/// After this, a process cannot write to any file.
+const WRITES_NO_FILE: &str = "trap '' XFSZ && ulimit -f 0";
 
 fn api_keys(node: &ServeProcess, folder: &Path, mut command: Command, args: &[&str]) -> Output {
     command
         .arg("api-keys")
         .args(args)
         .args(["--admin-url", &format!("http://{}", node.admin)]);
-    command
-        .current_dir(folder)
-        .output()
-        .expect("the program runs")
+    command.current_dir(folder).run()
 }
 
 #[test]
 fn key_is_shown_if_its_file_fails() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
-    node.wait_for("is ready");
-    let run = |args: &[&str]| {
-        api_keys(
-            &node,
-            folder.path(),
-            Command::new(env!("CARGO_BIN_EXE_curfew")),
-            args,
-        )
-    };
+    let node = serve(&folder.path().join("curfew-data"));
+    let run = |args: &[&str]| api_keys(&node, folder.path(), curfew(), args);
     assert!(
         run(&[
             "create",
@@ -44,12 +34,10 @@ fn key_is_shown_if_its_file_fails() {
         .success()
     );
 
-    let mut limited = Command::new("sh");
-    limited.args(["-c", WRITES_NO_FILE, env!("CARGO_BIN_EXE_curfew")]);
     let rotated = api_keys(
         &node,
         folder.path(),
-        limited,
+        curfew_after(WRITES_NO_FILE),
         &["rotate", "shop", "--out", "shop.key"],
     );
     let said = String::from_utf8_lossy(&rotated.stderr);

@@ -1,11 +1,9 @@
 //! `curfew audit` with a real node.
 
-use crate::node::ServeProcess;
+use crate::node::{CommandExt as _, curfew, serve};
 use std::path::Path;
-use std::process::{Command, Output};
-
-/// More commands than a node needs to write its last calls.
-const TRIES_MAX: usize = 2_000;
+use std::process::Output;
+use test_support::{ServeProcess, wait_until};
 
 struct Shell<'a> {
     node: &'a ServeProcess,
@@ -14,15 +12,11 @@ struct Shell<'a> {
 
 impl Shell<'_> {
     fn run(&self, args: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
-        command.args(args).current_dir(self.folder);
-        command.args([
-            "--url",
-            &format!("http://{}", self.node.api),
-            "--admin-url",
-            &format!("http://{}", self.node.admin),
-        ]);
-        command.output().expect("the program runs")
+        curfew()
+            .args(args)
+            .at(self.node)
+            .current_dir(self.folder)
+            .run()
     }
 
     /// What a command prints when it succeeds.
@@ -52,17 +46,14 @@ impl Shell<'_> {
 
     /// Waits until the list of the newest entries has a text.
     fn wait_for_entry(&self, text: &str) {
-        assert!(
-            (0..TRIES_MAX).any(|_| self.print(&["audit", "list"]).contains(text)),
-            "the audit log never had {text:?}"
-        );
+        wait_until(&format!("the audit log has {text:?}"), || {
+            self.print(&["audit", "list"]).contains(text)
+        });
     }
 }
 
 fn start(folder: &Path) -> ServeProcess {
-    let mut node = ServeProcess::start(&folder.join("curfew-data"));
-    node.wait_for("is ready");
-    node
+    serve(&folder.join("curfew-data"))
 }
 
 #[test]
@@ -154,7 +145,7 @@ fn last_calls_are_written_before_a_clean_stop() {
     std::fs::write(folder.path().join("audit.jsonl"), exported).expect("written");
     let address = node.admin.to_string();
     assert!(node.terminate().success());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command
         .args([
             "audit",
@@ -164,7 +155,7 @@ fn last_calls_are_written_before_a_clean_stop() {
             &format!("http://{address}"),
         ])
         .current_dir(folder.path());
-    let checked = command.output().expect("the program runs");
+    let checked = command.run();
     assert!(
         checked.status.success()
             && String::from_utf8_lossy(&checked.stderr).contains("was not compared"),

@@ -1,21 +1,22 @@
 //! The cluster's CA: strict clients, its replacement, and its way through a restart, a change of the
 //! secret, a theft and a restore.
 
-use crate::backup::{ApiClient, TestFolders, text};
-use crate::node::{KeptConnection, wait_until};
+use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use crate::tls::handshake;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use curfew_platform::clock::wait;
 use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::fs;
+use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use test_support::free_address;
+use std::time::Duration;
+use test_support::http::{self, HttpConnection, HttpResponse};
+use test_support::{Process, free_address, wait_until};
 
 const OLD: &str = "the-old-cluster-secret-of-these-tests";
 const NEW: &str = "the-new-cluster-secret-of-these-tests";
@@ -32,7 +33,7 @@ struct Node {
     peer: SocketAddr,
     redis: SocketAddr,
     sentinel: SocketAddr,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Node {
@@ -72,9 +73,6 @@ impl Node {
             .map(|(id, it)| format!("{{id={id},peer=\"{}\",api=\"{}\"}}", it.peer, it.api))
             .collect();
         for (id, node) in (1..).zip(&mut nodes) {
-            // A busy machine must not cause an election.
-            node.set("CURFEW__RAFT__ELECTION_MIN_MS", "500");
-            node.set("CURFEW__RAFT__ELECTION_MAX_MS", "750");
             node.set("CURFEW__NODE__ID", &format!("{id}"));
             node.set("CURFEW__CLUSTER__PEERS", &format!("[{}]", peers.join(",")));
         }
@@ -86,57 +84,50 @@ impl Node {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut command = curfew();
         command.args(args).envs(self.settings.iter().cloned());
         command
     }
 
     fn spawn(&mut self) {
         self.kill();
-        let log = File::create(self.data_dir.with_extension("log")).expect("a file");
-        let mut serve = self.command(&["serve"]);
-        serve.stdout(log.try_clone().expect("a copy")).stderr(log);
-        self.process = Some(serve.spawn().expect("the program starts"));
+        self.process = Some(Process::spawn(&mut self.command(&["serve"])));
     }
 
-    /// Waits until the log has these words. Fails with the whole log.
-    fn logged(&self, words: &str) -> String {
-        let read = || fs::read_to_string(self.data_dir.with_extension("log")).expect("a log");
-        let wait = || wait_until(words, || Some(read()).filter(|log| log.contains(words)));
-        catch_unwind(AssertUnwindSafe(wait)).unwrap_or_else(|_| panic!("the log:\n{}", read()))
+    /// Waits until the banner contains this text.
+    fn printed(&self, text: &str) {
+        self.process
+            .as_ref()
+            .expect("it runs")
+            .wait_for_stdout(text);
+    }
+
+    /// Waits until the log contains this text.
+    fn logged(&self, text: &str) {
+        self.process
+            .as_ref()
+            .expect("it runs")
+            .wait_for_stderr(text);
     }
 
     /// Starts the node, or starts it again.
     fn start(&mut self) {
         self.spawn();
-        self.logged(READY);
+        self.printed(READY);
     }
 
     fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().expect("it runs");
-            process.wait().expect("it is our child");
-        }
-    }
-
-    /// Runs a command. Repeats it during an election, in which it does nothing.
-    fn try_run(&self, args: &[&str]) -> Result<String, String> {
-        let is_election =
-            |error: &String| error.contains("no_leader") || error.contains("node_stale");
-        wait_until("the cluster has a leader", || {
-            Some(said(&mut self.command(args))).filter(|it| !it.as_ref().is_err_and(is_election))
-        })
+        self.process = None;
     }
 
     #[track_caller]
     fn run(&self, args: &[&str]) -> String {
-        self.try_run(args)
-            .unwrap_or_else(|error| panic!("{args:?}: {error}"))
+        self.command(args).printed(true)
     }
 
     #[track_caller]
     fn refuses(&self, args: &[&str], words: &str) {
-        let error = self.try_run(args).expect_err(words);
+        let error = self.command(args).printed(false);
         assert!(error.contains(words), "{error}");
     }
 
@@ -145,7 +136,7 @@ impl Node {
     }
 
     /// The response of `api` to a client that trusts only this CA.
-    fn get(&self, ca: &str, path: &str) -> io::Result<String> {
+    fn get(&self, ca: &str, path: &str) -> io::Result<HttpResponse> {
         get(self.api, ca, path)
     }
 
@@ -177,36 +168,8 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
-fn get(to: SocketAddr, ca: &str, path: &str) -> io::Result<String> {
-    let mut stream = handshake(to, ca)?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    let mut response = Vec::new();
-    match stream.read_to_end(&mut response) {
-        Err(error) if response.is_empty() => Err(error),
-        _ => Ok(String::from_utf8_lossy(&response).into_owned()),
-    }
-}
-
-/// What a program has printed on both streams; as an error if it has failed.
-fn said(command: &mut Command) -> Result<String, String> {
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.expect("the program runs");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() {
-        Ok(said)
-    } else {
-        Err(said)
-    }
+fn get(to: SocketAddr, ca: &str, path: &str) -> io::Result<HttpResponse> {
+    HttpConnection::new(handshake(to, ca)?).request("GET", path, b"")
 }
 
 const CLIENTS: [&str; 5] = ["curl", "redis-cli", "openssl", "node", "python3"];
@@ -254,20 +217,20 @@ fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
         vec!["python3", "-c", PYTHON_CLIENT, &port, file],
     ];
     for command in commands {
-        let result = said(Command::new(command[0]).args(&command[1..]));
-        let is_expected = match &result {
-            Ok(_) => connect,
-            Err(error) => !connect && error.contains("certificate"),
-        };
-        assert!(is_expected, "{command:?}: {result:?}");
+        let printed = Command::new(command[0])
+            .args(&command[1..])
+            .printed(connect);
+        assert!(
+            connect || printed.contains("certificate"),
+            "{command:?}: {printed}"
+        );
     }
 }
 
 #[test]
 fn strict_clients_accept_every_chain() {
-    let is_missing = |name: &&str| Command::new(name).arg("--version").output().is_err();
-    if let Some(missing) = CLIENTS.into_iter().find(is_missing) {
-        return test_support::skip(&format!("{missing} is not installed"));
+    if test_support::skip_unless_installed(&CLIENTS) {
+        return;
     }
     let home = TestFolders::new();
     let mut node = Node::new(&home, "data");
@@ -297,19 +260,18 @@ fn existing_cluster_gets_a_ca_and_keeps_it() {
     node.start();
     node.refuses(&["ca", "show"], "the cluster has no CA");
     node.refuses(&["ca", "add"], "the cluster has no CA");
-    let (head, _) = KeptConnection::open(node.api).ask("GET", "/ca.pem");
-    assert!(head.starts_with("HTTP/1.1 404"), "{head}");
+    assert_eq!(HttpConnection::open(node.api).get("/ca.pem").status, 404);
 
     node.set("CURFEW__NODE__TLS", "true");
     let check = node.run(&["config", "check"]);
     assert!(check.contains("for 127.0.0.1, ::1, localhost"), "{check}");
     node.start();
-    node.logged(&format!("api    https://{}", node.api));
+    node.printed(&format!("api    https://{}", node.api));
     let ca = fs::read_to_string(node.data_dir.join("ca.pem")).expect("the file");
-    assert!(node.get(&ca, "/ca.pem").expect("TLS").ends_with(&ca));
-    let mut admin = KeptConnection::open(node.admin);
-    assert_eq!(admin.ask("GET", "/ca.pem").1, ca);
-    let metrics = admin.ask("GET", "/metrics").1;
+    assert!(node.get(&ca, "/ca.pem").expect("TLS").text == ca);
+    let mut admin = HttpConnection::open(node.admin);
+    assert_eq!(admin.get("/ca.pem").text, ca);
+    let metrics = admin.get("/metrics").text;
     let days_left = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name));
         let end: u64 = value.expect(name).trim().parse().expect("a number");
@@ -338,24 +300,22 @@ fn verifier_beside_the_node_needs_no_flag() {
     let mut node = Node::new(&home, "data");
     node.start();
     let listen = free_address();
-    let mut verifier = Node::new(&home, "verifier");
+
     let mut command = node.command(&["verifier", "--listen", &listen.to_string()]);
     let formed = node.data_dir.join("formed.json");
     wait_until("the node has noted its issuer", || {
         formed.exists().then_some(())
     });
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    verifier.process = Some(command.spawn().expect("it starts"));
+    let _verifier = Process::spawn(&mut command);
     wait_until("the verifier is fresh", || {
-        TcpStream::connect(listen).ok()?;
-        let (head, _) = KeptConnection::open(listen).ask("GET", "/readyz");
-        head.starts_with("HTTP/1.1 200").then_some(())
+        HttpConnection::open(listen).get("/readyz").status == 200
     });
     let session = node.run(&["session", "start", "ada", "--json"]);
     let session: Value = serde_json::from_str(&session).expect("JSON");
     let body = json!({"jwt": session["session_jwt"]});
-    let (status, verified) = ApiClient::new(listen, "").post("/verify", &body);
-    assert_eq!(status, 200, "{verified}");
+    ApiClient::new(listen, "")
+        .post("/verify", &body)
+        .expect(200, "");
 }
 
 /// Publishes a key for as long as the tests run. Returns the URL.
@@ -421,13 +381,10 @@ fn provider_that_distrusts_the_ca_is_reported() {
             "logout_token={signed}.{}",
             URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()))
         );
-        let mut stream = handshake(node.api, &ca).expect("TLS");
-        let head = "POST /v1/providers/id/logout HTTP/1.1\r\nHost: x\r\nContent-Length";
-        write!(stream, "{head}: {}\r\n\r\n{form}", form.len()).expect("a request");
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).expect("a response");
-        assert_eq!(&status, b"HTTP/1.1 200");
-        (!is_reported()).then_some(())
+        let mut connection = HttpConnection::new(handshake(node.api, &ca).expect("TLS"));
+        let response = connection.request("POST", "/v1/providers/id/logout", form.as_bytes());
+        response.expect("a response").expect(200, "");
+        !is_reported()
     });
 }
 
@@ -436,13 +393,13 @@ fn node_without_a_certificate_refuses_and_says_why() {
     let home = TestFolders::new();
     let [mut alone, ..] = Node::three(&home);
     alone.spawn();
-    alone.logged("ca.pem");
+    alone.printed("ca.pem");
     let other = rcgen::generate_simple_self_signed([]).expect("a certificate");
     let error = alone.get(&other.cert.pem(), "/livez").expect_err("no TLS");
     assert!(error.to_string().contains("InternalError"), "{error}");
     alone.logged("the node has no certificate yet");
-    let (head, body) = KeptConnection::open(alone.api).ask("GET", "/livez");
-    assert!(head.starts_with("HTTP/1.1 400") && body.contains("this port speaks https"));
+    let plain = http::send_once(alone.api, "GET", "/livez", &[], b"");
+    assert!(plain.status == 400 && plain.text.contains("this port speaks https"));
     alone.refuses(&["session", "start", "ada"], "no certificate yet");
 }
 
@@ -456,11 +413,11 @@ fn last_certificate_is_shown_while_the_node_loads() {
     // The node waits for a writer of this pipe before it can open its store.
     let header = node.data_dir.join("FORMAT");
     fs::remove_file(&header).expect("removed");
-    said(Command::new("mkfifo").arg(&header)).expect("a pipe");
+    Command::new("mkfifo").arg(&header).printed(true);
     node.spawn();
     wait_until("the node listens", || TcpStream::connect(node.api).ok());
     let [live, ready] = ["/livez", "/readyz"].map(|path| node.get(&ca, path).expect("TLS"));
-    assert!(live.starts_with("HTTP/1.1 200") && ready.starts_with("HTTP/1.1 503"));
+    assert_eq!((live.status, ready.status), (200, 503));
 }
 
 /// Makes new connections to these nodes with each CA, before, during and after `step`. All must work.
@@ -478,7 +435,7 @@ fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
             .flat_map(|to| cas.iter().map(move |ca| (to, ca)))
         {
             let response = get(*to, ca, "/livez").expect("every client connects");
-            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+            response.expect(200, "");
         }
         rounds.fetch_add(1, Ordering::SeqCst);
     };
@@ -486,13 +443,13 @@ fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
         scope.spawn(|| {
             while !stopped.load(Ordering::SeqCst) {
                 round();
+                // Leave CPU time for the nodes.
+                wait::sleep_thread(Duration::from_millis(5));
             }
             round();
         });
         let _stop = Stop(&stopped);
-        wait_until("requests run", || {
-            (rounds.load(Ordering::SeqCst) > 0).then_some(())
-        });
+        wait_until("requests run", || rounds.load(Ordering::SeqCst) > 0);
         step();
     });
 }
@@ -503,7 +460,7 @@ fn replacement_refuses_no_client_until_the_retirement() {
     let mut nodes = Node::three(&home);
     nodes.iter_mut().for_each(Node::spawn);
     for node in &nodes {
-        node.logged(READY);
+        node.printed(READY);
     }
     let old = nodes[0].ca();
     nodes.iter().for_each(|node| node.shows(&old));
@@ -525,7 +482,11 @@ fn replacement_refuses_no_client_until_the_retirement() {
 
     third.kill();
     wait_until("two nodes have a leader", || {
-        said(&mut second.command(&["session", "start", "ada"])).ok()
+        second
+            .command(&["session", "start", "ada"])
+            .run()
+            .status
+            .success()
     });
     under_requests(&all[..2], &[&old, &new], || {
         second.run(&["ca", "activate"]);
@@ -556,7 +517,7 @@ fn replacement_refuses_no_client_until_the_retirement() {
     wait_until("the audit log has the steps", || {
         let log = second.run(&["audit", "list", "--json"]);
         let has = |step| log.contains(&format!("/admin/v1/ca/{step}"));
-        (["add", "retire"].into_iter().all(has) && log.contains("Curfew CA")).then_some(())
+        ["add", "retire"].into_iter().all(has) && log.contains("Curfew CA")
     });
 }
 

@@ -1,16 +1,16 @@
 //! An application is connected with the lines that `curfew applications add` prints.
 
-use crate::node::{KeptConnection, PATIENCE, ServeProcess};
+use crate::node::{ApiClient, CommandExt as _, curfew};
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use test_support::free_address;
+use std::process::Command;
+use test_support::http::HttpConnection;
+use test_support::redis::RedisClient;
+use test_support::{Process, ServeProcess, free_address, wait_until};
 
 /// A command with the ports that the system chooses for Redis clients.
-fn curfew(folder: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+fn curfew_in(folder: &Path) -> Command {
+    let mut command = curfew();
     command
         .current_dir(folder)
         .env("CURFEW__API__LISTEN", "127.0.0.1:0")
@@ -22,7 +22,7 @@ fn curfew(folder: &Path) -> Command {
 
 /// Returns standard output and standard error.
 fn run(command: &mut Command, line: &str) -> [String; 2] {
-    let output = command.args(line.split(' ')).output().expect("it runs");
+    let output = command.args(line.split(' ')).run();
     assert!(output.status.success(), "{line}: {output:?}");
     [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"))
 }
@@ -32,36 +32,25 @@ fn variables(lines: &str) -> BTreeMap<&str, &str> {
     pairs.map(|pair| pair.expect("only variables")).collect()
 }
 
-/// A process that is killed when it is dropped, and what it has printed at its start.
-struct Started(Child, String);
+/// A running process, and its banner.
+struct Started {
+    _process: Process,
+    banner: String,
+}
 
 impl Started {
     fn until(command: &mut Command, line: &str, last: &str) -> Self {
-        let spawned = command
-            .args(line.split(' '))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn();
-        let mut started = Self(spawned.expect("it starts"), String::new());
-        let mut output = BufReader::new(started.0.stdout.as_mut().expect("a pipe"));
-        while !started.1.contains(last) {
-            let read = output.read_line(&mut started.1).expect("text");
-            assert!(read > 0, "`{line}` never said {last:?}: {}", started.1);
+        let process = Process::spawn(command.args(line.split(' ')));
+        Self {
+            banner: process.wait_for_stdout(last),
+            _process: process,
         }
-        started
     }
 
     /// The address of a listener in the banner.
     fn listener(&self, name: &str) -> Option<&str> {
-        let mut rows = self.1.lines().map(str::split_whitespace);
+        let mut rows = self.banner.lines().map(str::split_whitespace);
         rows.find_map(|mut words| (words.next()? == name).then(|| words.next())?)
-    }
-}
-
-impl Drop for Started {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -70,7 +59,7 @@ fn webhook_is_added_without_an_admin_url() {
     let folder = tempfile::tempdir().expect("a folder");
     let admin = free_address().to_string();
     let curfew = || {
-        let mut command = curfew(folder.path());
+        let mut command = curfew_in(folder.path());
         command.env("CURFEW__ADMIN__LISTEN", &admin);
         command.env("CURFEW__OUTBOUND__ALLOW_NETWORKS", "[\"127.0.0.0/8\"]");
         command
@@ -85,9 +74,13 @@ fn webhook_is_added_without_an_admin_url() {
 #[test]
 fn joined_node_inherits_and_keeps_redis() {
     let folder = tempfile::tempdir().expect("a folder");
-    let curfew = || curfew(folder.path());
+    let curfew = || curfew_in(folder.path());
     let first = Started::until(&mut curfew(), "serve --redis", "next: ");
-    assert!(first.1.contains("applications add"), "{}", first.1);
+    assert!(
+        first.banner.contains("applications add"),
+        "{}",
+        first.banner
+    );
     let admin = first.listener("admin").expect("it is on");
     let ask = |line: &str| run(curfew().env("CURFEW_ADMIN_URL", admin), line);
     let [invitation, _] = ask("cluster invite");
@@ -108,7 +101,7 @@ fn joined_node_inherits_and_keeps_redis() {
         )
     };
     let second = second_node("join");
-    assert!(second.listener("sentinel").is_some(), "{}", second.1);
+    assert!(second.listener("sentinel").is_some(), "{}", second.banner);
 
     let [lines, notes] = ask("applications add shop");
     let shop = variables(&lines);
@@ -126,16 +119,7 @@ fn joined_node_inherits_and_keeps_redis() {
         .strip_prefix("redis://:")
         .and_then(|rest| rest.split_once('@'))
         .expect("a URL with a password");
-    let mut redis = TcpStream::connect(address).expect("the listener is on");
-    redis.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    write!(
-        redis,
-        "*2\r\n$4\r\nAUTH\r\n${}\r\n{password}\r\n",
-        password.len()
-    )
-    .expect("sent");
-    let reply = BufReader::new(redis).lines().next().expect("a reply");
-    assert_eq!(reply.expect("text"), "+OK");
+    RedisClient::log_in(address.parse().expect("an address"), password);
     let [shown, _] = ask("applications show shop");
     assert!(
         shown.ends_with(&lines.replace(password, "YOUR_API_KEY")),
@@ -156,11 +140,10 @@ fn joined_node_inherits_and_keeps_redis() {
 #[test]
 fn verifier_and_commands_take_the_lines() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command.env("CURFEW__CLUSTER__ISSUER", "https://id.example");
-    let mut node = ServeProcess::start_by(command, &folder.path().join("curfew-data"));
-    node.wait_for("is ready");
-    let curfew = || curfew(folder.path());
+    let node = ServeProcess::start(&mut command, &folder.path().join("curfew-data"));
+    let curfew = || curfew_in(folder.path());
     let add = format!("applications add shop --admin-url http://{}", node.admin);
     let [lines, _] = run(&mut curfew(), &add);
     std::fs::write(folder.path().join("shop.env"), &lines).expect("written");
@@ -175,12 +158,12 @@ fn verifier_and_commands_take_the_lines() {
     let address = free_address();
     let line = format!("verifier --listen {address}");
     let _verifier = Started::until(curfew().envs(variables(&lines)), &line, "nodes");
-    let mut connection = KeptConnection::open(address);
-    let deadline = curfew_platform::clock::wait::Deadline::after(PATIENCE);
-    while !connection.ask("GET", "/readyz").0.contains(" 200 ") {
-        assert!(!deadline.has_passed(), "the verifier is not ready");
-    }
-    ureq::post(format!("http://{address}/verify"))
-        .send_json(serde_json::json!({"jwt": jwt}))
-        .expect("the verifier has the issuer and the audience");
+    let mut connection = HttpConnection::open(address);
+    wait_until("the verifier is ready", || {
+        connection.get("/readyz").status == 200
+    });
+    // The verifier accepts the JWT only if it has the issuer and the audience.
+    ApiClient::new(address, "")
+        .post("/verify", &serde_json::json!({"jwt": jwt}))
+        .expect(200, "");
 }

@@ -1,7 +1,12 @@
-//! Idle connections use up neither the open files of a node nor its places for new clients.
+//! Idle, slow, and waiting clients do not exhaust the resources of a node.
 
-use crate::node::{KeptConnection, ServeProcess};
-use std::net::TcpStream;
+use crate::node::{ApiClient, TestFolders, curfew, curfew_after, serve};
+use curfew_consensus::raft::CONFIRMS_MAX;
+use serde_json::json;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use test_support::http::{HttpConnection, encode, send_raw};
+use test_support::{ServeProcess, connect, wait_until};
 
 /// How many open files the node may have.
 const FILES: usize = 256;
@@ -9,11 +14,12 @@ const FILES: usize = 256;
 #[test]
 fn idle_connections_leave_room_for_clients() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut node =
-        ServeProcess::start_by(ServeProcess::with_files(FILES), &dir.path().join("data"));
-    node.wait_for("is ready");
-    let mut kept = KeptConnection::open(node.api);
-    kept.ask("GET", "/livez");
+    let node = ServeProcess::start(
+        &mut curfew_after(&format!("ulimit -n {FILES}")),
+        &dir.path().join("data"),
+    );
+    let mut kept = HttpConnection::open(node.api);
+    kept.get("/livez");
     // Connections that do not fit wait in the kernel. So `connect` returns without waiting for the
     // node.
     let idle: Vec<TcpStream> = [node.api, node.admin, node.peer]
@@ -22,16 +28,90 @@ fn idle_connections_leave_room_for_clients() {
         .collect();
     assert!(idle.len() > FILES);
     for to in [node.api, node.admin] {
-        assert!(
-            KeptConnection::open(to)
-                .ask("GET", "/readyz")
-                .0
-                .starts_with("HTTP/1.1 200")
-        );
+        assert!(HttpConnection::open(to).get("/readyz").status == 200);
     }
     assert!(
-        kept.ask("GET", "/readyz").0.starts_with("HTTP/1.1 200"),
+        kept.get("/readyz").status == 200,
         "a client that sends requests was closed"
     );
-    assert!(node.is_running() && node.terminate().success());
+    assert!(node.exit_status().is_none() && node.terminate().success());
+}
+
+/// A request that arrives too slowly loses its connection, and does not block other clients.
+#[test]
+fn unfinished_request_times_out() {
+    let home = TestFolders::new();
+    let node = serve(&home.path("data"));
+    let head = format!(
+        "POST /v1/sessions HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\nContent-Type: application/json\r\n",
+        node.root_key()
+    );
+    let half = format!("{head}Content-Length: 100\r\n\r\n{{\"user_id\":");
+    // The node receives the half request while it still handles the request before it.
+    let after_another = format!("{head}Content-Length: 17\r\n\r\n{{\"user_id\":\"a-b\"}}{half}");
+    let sockets = ["GET /livez HTTP/1.1\r\nHost: x\r\n", &half, &after_another]
+        .map(|request| send_and_keep_open(node.api, request.as_bytes()));
+    HttpConnection::open(node.api).get("/livez").expect(200, "");
+    let [head, body, second] = sockets.map(|mut socket| {
+        let mut text = String::new();
+        let _ = socket.read_to_string(&mut text);
+        text
+    });
+    assert!(head.starts_with("HTTP/1.1 408"), "{head:?}");
+    assert!(
+        body.starts_with("HTTP/1.1 408") && body.contains("request_timeout"),
+        "{body:?}"
+    );
+    assert!(
+        second.starts_with("HTTP/1.1 201")
+            && second.contains("HTTP/1.1 408")
+            && second.contains("request_timeout"),
+        "{second:?}"
+    );
+}
+
+#[test]
+fn too_many_confirmations_are_refused_before_the_write() {
+    let home = TestFolders::new();
+    // A node that has run for less than `max_staleness_ms` confirms only when that time has passed,
+    // which keeps all confirmations waiting.
+    let node = ServeProcess::start(
+        curfew().env("CURFEW__POLICY__MAX_STALENESS_MS", "30000"),
+        &home.path("data"),
+    );
+    let (root, admin) = (ApiClient::root(&node), ApiClient::admin(&node));
+    let [token, _] = root.start("ada");
+    let revocation = |user: &str| {
+        let headers = [
+            ("Host", "x"),
+            ("Connection", "close"),
+            ("Authorization", &format!("Bearer {}", root.key)),
+            ("Content-Type", "application/json"),
+        ];
+        let body = json!({"user_id": user, "confirm": "everywhere"}).to_string();
+        encode("POST", "/v1/sessions/revoke", &headers, body.as_bytes())
+    };
+    let under_way = || admin.metric("curfew_revocation_confirms_under_way");
+    let waiting: Vec<_> = (0..CONFIRMS_MAX)
+        .map(|_| send_and_keep_open(node.api, &revocation("nobody")))
+        .collect();
+    wait_until("all slots are taken", || {
+        under_way() == Some(CONFIRMS_MAX as f64)
+    });
+    let response = send_raw(node.api, &revocation("ada")).expect(503, "overloaded");
+    assert!(response.header("retry-after").is_some());
+    assert_eq!(
+        root.accepts(&token),
+        [true; 3],
+        "the rejected revocation was applied"
+    );
+    drop(waiting);
+    // The server notices a closed connection only when it sends the response.
+    wait_until("all slots are free", || under_way() == Some(0.0));
+}
+
+fn send_and_keep_open(to: SocketAddr, bytes: &[u8]) -> TcpStream {
+    let mut socket = connect(to).expect("the node listens");
+    socket.write_all(bytes).expect("sent");
+    socket
 }

@@ -1,29 +1,27 @@
 //! The commands say when Curfew sees no user in stored sessions, and lead to the setting.
 
-use crate::node::{ServeProcess, wait_until};
+use crate::node::{ApiClient, CommandExt as _, curfew, serve};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::json;
-use std::process::Command;
+use serde_json::{Value, json};
+use test_support::wait_until;
 
 #[test]
 fn commands_lead_from_unseen_users_to_a_logout() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
-    node.wait_for("is ready");
-    let admin = format!("http://{}", node.admin);
+    let node = serve(&folder.path().join("curfew-data"));
+    let import = |item: Value| {
+        let body = json!({"application": "shop", "sessions": [item]});
+        ApiClient::admin(&node)
+            .post("/admin/v1/sessions/import", &body)
+            .expect(200, "");
+    };
     let output_of = |line: &str| {
-        let output = Command::new(env!("CARGO_BIN_EXE_curfew"))
+        let output = curfew()
             .args(line.split(' '))
-            .args([
-                "--admin-url",
-                &admin,
-                "--url",
-                &format!("http://{}", node.api),
-            ])
+            .at(&node)
             .current_dir(folder.path())
-            .output()
-            .expect("the program runs");
+            .run();
         assert!(output.status.success(), "{line}: {output:?}");
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"))
     };
@@ -34,12 +32,7 @@ fn commands_lead_from_unseen_users_to_a_logout() {
     run("applications add shop --out shop.key");
     let session =
         json!({"key": STANDARD.encode("sess:1"), "value": STANDARD.encode(r#"{"userId":"ann"}"#)});
-    let root =
-        std::fs::read_to_string(folder.path().join("curfew-data/root.key")).expect("the root key");
-    ureq::post(format!("{admin}/admin/v1/sessions/import"))
-        .header("Authorization", format!("Bearer {}", root.trim()))
-        .send_json(json!({"application": "shop", "sessions": [session]}))
-        .expect("the session is imported");
+    import(session);
 
     let [_, noted] = output_of("session list --user ann");
     for said in [
@@ -63,15 +56,10 @@ fn commands_lead_from_unseen_users_to_a_logout() {
     assert!(run("session revoke --user ann").starts_with("1 session revoked"));
 
     let account = json!({"key": STANDARD.encode("account:1"), "value": STANDARD.encode(r#"{"userId":"bob"}"#)});
-    ureq::post(format!("{admin}/admin/v1/sessions/import"))
-        .header("Authorization", format!("Bearer {}", root.trim()))
-        .send_json(json!({"application": "shop", "sessions": [account]}))
-        .expect("the record is imported");
+    import(account);
     // The revoked session counts until the leader has written its end.
     wait_until("only the record counts", || {
-        run("cluster status")
-            .contains("the policy will end 1 session")
-            .then_some(())
+        run("cluster status").contains("the policy will end 1 session")
     });
     let [printed, noted] = output_of("applications fields shop --plain account:* --yes");
     assert!(

@@ -1,8 +1,7 @@
 //! Texts that people choose stay the same on their way from a command to a real node.
 
-use crate::node::ServeProcess;
+use crate::node::{CommandExt as _, curfew, serve};
 use serde_json::{Value, json};
-use std::process::Command;
 
 /// Each of these means something in a URL.
 const TEXTS: [&str; 10] = [
@@ -21,16 +20,14 @@ const TEXTS: [&str; 10] = [
 #[test]
 fn user_ids_and_key_names_stay_text() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
-    node.wait_for("is ready");
+    let node = serve(&folder.path().join("curfew-data"));
     let run = |args: &[&str], text: &str| -> Value {
-        let ran = Command::new(env!("CARGO_BIN_EXE_curfew"))
+        let ran = curfew()
             .args(args)
-            .args(["--json", "--url", &format!("http://{}", node.api)])
-            .args(["--admin-url", &format!("http://{}", node.admin), "--", text])
+            .at(&node)
+            .args(["--json", "--", text])
             .current_dir(folder.path())
-            .output()
-            .expect("the program runs");
+            .run();
         assert!(ran.status.success(), "{args:?} {text:?}: {ran:?}");
         serde_json::from_slice(&ran.stdout).expect("JSON")
     };
@@ -51,15 +48,13 @@ fn user_ids_and_key_names_stay_text() {
 #[test]
 fn key_for_a_mistyped_application_gets_a_warning() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
-    node.wait_for("is ready");
+    let node = serve(&folder.path().join("curfew-data"));
     let warns = |line: &str| {
-        let ran = Command::new(env!("CARGO_BIN_EXE_curfew"))
+        let ran = curfew()
             .args(line.split(' '))
             .args(["--admin-url", &format!("http://{}", node.admin)])
             .current_dir(folder.path())
-            .output()
-            .expect("the program runs");
+            .run();
         assert!(ran.status.success(), "{line}: {ran:?}");
         String::from_utf8_lossy(&ran.stderr).contains("the sessions of all applications")
     };

@@ -1,17 +1,16 @@
 //! `curfew import` from real processes of `redis-server`: alone, as a Cluster, and with Sentinels.
 
-use crate::node::{PATIENCE, ServeProcess};
-use curfew_platform::clock::wait::{Deadline, sleep_thread};
+use crate::node::{CommandExt as _, curfew};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{BufRead, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-use test_support::free_address;
+use std::process::Command;
+use test_support::redis::RedisClient;
+use test_support::{Process, ServeProcess, free_address, wait_until};
 
 #[test]
 fn cluster_is_followed_through_migration_and_failover() {
@@ -30,7 +29,7 @@ fn cluster_is_followed_through_migration_and_failover() {
     added.must(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
     first.must(&format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
     first.must(&format!(
-        "MIGRATE 127.0.0.1 {} {moving} 0 20000",
+        "MIGRATE 127.0.0.1 {} {moving} 0 120000",
         added.at.port()
     ));
     assert_eq!(site.import(&replica.url(), &[])["stored"], 60);
@@ -76,7 +75,7 @@ fn sentinels_are_followed_through_failover() {
 
     sentinel.must("ACL SETUSER watcher on >hush +@all");
     fs::write(site.dir.path().join("password"), "hush\n").expect("written");
-    let url = format!("redis+sentinel://127.0.0.1:1,{}/shop", sentinel.at);
+    let url = format!("redis+sentinel://{},{}/shop", free_address(), sentinel.at);
     site.fails(&url, &["--sentinel-user", "watcher"], "WRONGPASS");
     let login = [
         "--sentinel-user",
@@ -96,7 +95,10 @@ fn sentinels_are_followed_through_failover() {
     site.log_out(&replica, &key(1));
     assert_eq!(site.sessions.ask("DBSIZE"), "2");
 
-    let orphan = site.redis("replicaof 127.0.0.1 1", &[]);
+    let orphan = site.redis(
+        &format!("replicaof 127.0.0.1 {}", free_address().port()),
+        &[],
+    );
     site.fails(&orphan.url(), &[], "has lost its master");
 }
 
@@ -156,14 +158,13 @@ fn interrupted_import_prints_its_counts() {
     let Some(site) = Site::start() else { return };
     let redis = site.redis("", &[]);
     redis.fill(3);
-    let mut import = site.follow(&redis.url());
+    let import = site.follow(&redis.url());
     wait_until("the sessions arrive", || site.sessions.ask("DBSIZE") == "3");
     site.log_out(&redis, &key(0));
 
-    import.interrupt();
-    assert_eq!(import.exit_code(), Some(1));
-    let printed = import.0.stdout.take().expect("a pipe");
-    let counts: Value = serde_json::from_reader(printed).expect("the counts");
+    import.signal(Signal::INT);
+    assert_eq!(import.wait().code(), Some(1));
+    let counts: Value = serde_json::from_str(&import.stdout()).expect("the counts");
     assert_eq!([&counts["stored"], &counts["removed"]], [3, 1]);
 }
 
@@ -172,21 +173,16 @@ fn second_interrupt_ends_an_import_that_waits() {
     let Some(site) = Site::start() else { return };
     let redis = site.redis("", &[]);
     redis.fill(1);
-    let mut command = site.command(&redis.url(), &["--follow"]);
-    let mut import = Process(command.stderr(Stdio::piped()).spawn().expect("it starts"));
-    let mut notes = BufReader::new(import.0.stderr.take().expect("a pipe")).lines();
+    let import = site.follow(&redis.url());
     wait_until("the session arrives", || site.sessions.ask("DBSIZE") == "1");
     redis.ask("SHUTDOWN NOSAVE");
 
     // The import notes that it tries again, and then the first signal.
     for note in ["trying again", "ends after this pass"] {
-        assert!(
-            notes.any(|line| line.expect("text").contains(note)),
-            "{note}"
-        );
-        import.interrupt();
+        import.wait_for_stderr(note);
+        import.signal(Signal::INT);
     }
-    assert_eq!(import.exit_code(), Some(130));
+    assert_eq!(import.wait().code(), Some(130));
 }
 
 #[test]
@@ -278,24 +274,15 @@ struct Server {
     _process: Option<Process>,
 }
 
-/// Killed when it is dropped.
-struct Process(Child);
-
 impl Site {
     fn start() -> Option<Self> {
-        if Command::new("redis-server")
-            .arg("--version")
-            .output()
-            .is_err()
-        {
-            test_support::skip("redis-server is not installed");
+        if test_support::skip_unless_installed(&["redis-server"]) {
             return None;
         }
         let (dir, at) = (tempfile::tempdir().expect("a directory"), free_address());
-        let mut serve = Command::new(env!("CARGO_BIN_EXE_curfew"));
-        serve.env("CURFEW__REDIS__LISTEN", at.to_string());
-        let mut node = ServeProcess::start_by(serve, &dir.path().join("curfew-data"));
-        node.wait_for("is ready");
+        let mut command = curfew();
+        command.env("CURFEW__REDIS__LISTEN", at.to_string());
+        let node = ServeProcess::start(&mut command, &dir.path().join("curfew-data"));
         let sessions = Server {
             at,
             password: None,
@@ -308,7 +295,7 @@ impl Site {
         };
         let added = site
             .curfew(&["applications", "add", "shop", "--out", "shop.key"])
-            .output();
+            .run();
         let key = fs::read_to_string(site.dir.path().join("shop.key"));
         site.sessions.password = Some(
             key.unwrap_or_else(|_| panic!("{added:?}"))
@@ -326,13 +313,12 @@ impl Site {
             "bind 127.0.0.1\nport {port}\ndbfilename {port}.rdb\nsave \"\"\nrepl-diskless-sync-delay 0"
         );
         fs::write(&file, format!("{common}\n{settings}\n")).expect("written");
-        let mut command = Command::new("redis-server");
-        command
-            .arg(file)
-            .args(flags)
-            .current_dir(&self.dir)
-            .stdout(Stdio::null());
-        let process = Process(command.spawn().expect("it starts"));
+        let process = Process::spawn(
+            Command::new("redis-server")
+                .arg(file)
+                .args(flags)
+                .current_dir(&self.dir),
+        );
         wait_until("the Redis listens", || TcpStream::connect(at).is_ok());
         Server {
             at,
@@ -380,7 +366,7 @@ impl Site {
     }
 
     fn curfew(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut command = curfew();
         command
             .args(args)
             .args(["--admin-url", &format!("http://{}", self.node.admin)])
@@ -399,7 +385,7 @@ impl Site {
 
     /// Whether an import succeeds, its counts, and its standard error.
     fn run(&self, url: &str, flags: &[&str]) -> (bool, Value, String) {
-        let output = self.command(url, flags).output().expect("the program runs");
+        let output = self.command(url, flags).run();
         let counts = serde_json::from_slice(&output.stdout).unwrap_or_default();
         (
             output.status.success(),
@@ -422,12 +408,7 @@ impl Site {
     }
 
     fn follow(&self, url: &str) -> Process {
-        Process(
-            self.command(url, &["--follow"])
-                .stdout(Stdio::piped())
-                .spawn()
-                .expect("the program starts"),
-        )
+        Process::spawn(&mut self.command(url, &["--follow"]))
     }
 
     /// Deletes a key at the Redis, and waits until its session has ended here.
@@ -447,25 +428,14 @@ impl Server {
 
     /// Returns the words of the reply, which is empty if the server closes the connection.
     fn ask(&self, command: &str) -> String {
-        let stream = TcpStream::connect(self.at).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-        let mut stream = BufReader::new(stream);
-        let mut ask = |command: &str| {
-            let words = command
-                .split(' ')
-                .map(|it| format!("${}\r\n{it}\r\n", it.len()));
-            let words: Vec<_> = words.collect();
-            let request = format!("*{}\r\n{}", words.len(), words.concat());
-            stream
-                .get_mut()
-                .write_all(request.as_bytes())
-                .expect("sent");
-            reply(&mut stream)
-        };
-        if let Some(password) = &self.password {
-            assert_eq!(ask(&format!("AUTH {password}")), "OK");
+        let words: Vec<_> = command.split(' ').collect();
+        match &self.password {
+            Some(key) => RedisClient::log_in(self.at, key).ask_surely(&words).text(),
+            None => RedisClient::open(self.at)
+                .ask(&words)
+                .map(|reply| reply.text())
+                .unwrap_or_default(),
         }
-        ask(command)
     }
 
     #[track_caller]
@@ -484,26 +454,6 @@ impl Server {
     }
 }
 
-impl Process {
-    fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.0), Signal::INT).expect("it runs");
-    }
-
-    fn exit_code(&mut self) -> Option<i32> {
-        wait_until("the process ends", || {
-            self.0.try_wait().expect("it is our child").is_some()
-        });
-        self.0.wait().expect("it has ended").code()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn key(n: usize) -> String {
     format!("sess:0123456789-0123456789-{n}")
 }
@@ -511,33 +461,6 @@ fn key(n: usize) -> String {
 fn set(n: usize) -> String {
     let value = json!({"cookie": {"path": "/"}, "passport": {"user": format!("user-{n}")}});
     format!("SET {} {value} EX 3600", key(n))
-}
-
-fn reply(stream: &mut impl BufRead) -> String {
-    let mut line = String::new();
-    let _ = stream.read_line(&mut line);
-    let (kind, rest) = line.trim_end().split_at_checked(1).unwrap_or_default();
-    match (kind, rest.parse::<usize>()) {
-        ("*", Ok(items)) => (0..items)
-            .map(|_| reply(stream))
-            .collect::<Vec<_>>()
-            .join(" "),
-        ("$", Ok(length)) => {
-            let mut text = vec![0; length + 2];
-            stream.read_exact(&mut text).expect("the whole text");
-            String::from_utf8_lossy(&text[..length]).into_owned()
-        }
-        _ => rest.to_owned(),
-    }
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Deadline::after(PATIENCE * 2);
-    while !is_true() {
-        assert!(!deadline.has_passed(), "waited in vain until {what}");
-        sleep_thread(Duration::from_millis(20));
-    }
 }
 
 /// Writes `ca.pem`, and one certificate for servers and clients.

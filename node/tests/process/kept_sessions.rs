@@ -7,13 +7,11 @@
 //! 3. The node is killed. Exports that do not fit are refused.
 //! 4. The new cluster accepts nothing that has ended, and everything else.
 
-use crate::backup::{ApiClient, TestFolders, curfew, text};
-use crate::node::ServeProcess;
+use crate::node::{ApiClient, TestFolders, curfew, run_curfew, text};
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use test_support::{Process, ServeProcess, wait_until};
 
 /// How many users lose a session one by one, and how many by a revocation of the user.
 const SINGLE: usize = 900;
@@ -28,12 +26,12 @@ struct KeptSession {
 
 impl KeptSession {
     fn start(client: &ApiClient, user: &str) -> Self {
-        let (status, body) = client.post("/v1/sessions", &json!({ "user_id": user }));
-        assert_eq!(status, 201, "{body}");
-        let member = |value: &Value| value.as_str().expect("a text").to_owned();
+        let started = client
+            .post("/v1/sessions", &json!({ "user_id": user }))
+            .expect(201, "");
         Self {
-            id: member(&body["session"]["session_id"]),
-            token: member(&body["session_token"]),
+            id: started.text_of("/session/session_id"),
+            token: started.text_of("/session_token"),
         }
     }
 }
@@ -60,12 +58,11 @@ fn each<T: Send>(count: usize, act: impl Fn(usize) -> T + Sync) -> Vec<T> {
 }
 
 fn revoke(client: &ApiClient, what: &Value, count: u64) {
-    let (status, body) = client.post("/v1/sessions/revoke", what);
-    assert_eq!(
-        (status, &body["revoked"]),
-        (200, &json!(count)),
-        "{what}: {body}"
-    );
+    let body = client
+        .post("/v1/sessions/revoke", what)
+        .expect(200, "")
+        .body;
+    assert_eq!(body["revoked"], count, "{what}: {body}");
 }
 
 #[test]
@@ -76,15 +73,11 @@ fn export_ends_what_ended_after_the_backup() {
         home.path("state.backup"),
         home.path("ended.jsonl"),
     );
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command.env("CURFEW__LOG__LEVEL", "error");
-    let mut node = ServeProcess::start_by(command, &old);
-    node.wait_for("is ready");
+    let node = ServeProcess::start(&mut command, &old);
     let root_file = old.join("root.key");
-    let root = ApiClient::new(
-        node.api,
-        &fs::read_to_string(&root_file).expect("the root key"),
-    );
+    let root = ApiClient::root(&node);
     let (api, admin) = (
         format!("http://{}", node.api),
         format!("http://{}", node.admin),
@@ -97,7 +90,7 @@ fn export_ends_what_ended_after_the_backup() {
         "--key-file",
         text(&root_file),
     ];
-    let run = |args: &[&str]| curfew(&[args, &target].concat(), true);
+    let run = |args: &[&str]| run_curfew(&[args, &target].concat(), true);
     let key = |name: &str| {
         let said = run(&[
             "api-keys",
@@ -135,17 +128,8 @@ fn export_ends_what_ended_after_the_backup() {
     let kept = each(20, |nth| KeptSession::start(&root, &format!("kept-{nth}")));
     let [excepted, other] = [(); 2].map(|()| KeptSession::start(&root, "excepted"));
     let follow = ["revocations", "export", "--out", text(&export)];
-    let mut exporter = Command::new(env!("CARGO_BIN_EXE_curfew"))
-        .args(follow)
-        .args(target)
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the program runs");
-    let said = BufReader::new(exporter.stderr.take().expect("it is piped"))
-        .lines()
-        .next()
-        .expect("a line")
-        .expect("text");
+    let exporter = Process::spawn(curfew().args(follow).args(target));
+    let said = exporter.wait_for_stderr("\n");
     assert!(said.starts_with("writing what ends after"), "{said}");
     run(&["backup", "--out", text(&backup)]);
 
@@ -154,12 +138,11 @@ fn export_ends_what_ended_after_the_backup() {
         revoke(&root, &json!({ "session_id": single[nth].id }), 1)
     });
     // Otherwise the last line could have all revocations, and the file without it would have no gap.
-    crate::node::wait_until("the export has a revocation", || {
+    wait_until("the export has a revocation", || {
         let written = fs::read_to_string(&export).ok();
         written.filter(|it| it.contains("single-") && it.ends_with('\n'))
     });
-    exporter.kill().expect("it runs");
-    exporter.wait().expect("it is our child");
+    drop(exporter);
     each(SINGLE - SINGLE / 2, |nth| {
         revoke(
             &root,
@@ -185,7 +168,9 @@ fn export_ends_what_ended_after_the_backup() {
         )
     });
     assert!(
-        steps.iter().all(|step| step["session_token"].is_string()),
+        steps
+            .iter()
+            .all(|step| step.body["session_token"].is_string()),
         "{:?}",
         steps.first()
     );
@@ -195,7 +180,7 @@ fn export_ends_what_ended_after_the_backup() {
         &json!({ "attributes": { "theme": "dark" } }),
     );
     assert!(
-        curfew(&[&follow[..], &["--once"], &target].concat(), true)
+        run_curfew(&[&follow[..], &["--once"], &target].concat(), true)
             .contains("writing what ends after")
     );
     drop(node);
@@ -211,7 +196,7 @@ fn export_ends_what_ended_after_the_backup() {
             "--revocations",
             text(export),
         ];
-        curfew(&[&args[..], more].concat(), succeeds)
+        run_curfew(&[&args[..], more].concat(), succeeds)
     };
     let secret = fs::read_to_string(old.join("cluster.secret")).expect("the secret");
     let settings = home.path("curfew.toml");
@@ -262,19 +247,11 @@ fn export_ends_what_ended_after_the_backup() {
     );
 
     // 4
-    let mut node = ServeProcess::start_by(
-        {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
-            command.env("CURFEW__CLUSTER__SECRET_FILE", &secret_file);
-            command
-        },
+    let node = ServeProcess::start(
+        curfew().env("CURFEW__CLUSTER__SECRET_FILE", &secret_file),
         &new,
     );
-    node.wait_for("is ready");
-    let root = ApiClient::new(
-        node.api,
-        &fs::read_to_string(new.join("root.key")).expect("the new root key"),
-    );
+    let root = ApiClient::root(&node);
     let ended = single
         .iter()
         .chain(&users)
@@ -303,11 +280,11 @@ fn export_ends_what_ended_after_the_backup() {
                 "/v1/sessions/authenticate",
                 &json!({ "session_token": excepted.token }),
             )
-            .0
+            .status
     };
     assert_eq!([&shop, &leaked, &rotated].map(asked), [200, 401, 401]);
     let admin = format!("http://{}", node.admin);
-    let audit = curfew(
+    let audit = run_curfew(
         &[
             "audit",
             "list",

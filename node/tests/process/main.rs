@@ -1,4 +1,5 @@
-//! Tests that need the built program: signals, exit codes, and limits of the operating system.
+//! Tests that run the `curfew` binary: commands, signals, exit codes, operating system limits, and
+//! interoperability with other programs.
 
 mod api_keys;
 mod audit;
@@ -10,13 +11,14 @@ mod data_dir_owner;
 mod demo;
 mod doctor;
 mod documents;
+mod external;
 mod fields;
 mod ids;
 mod import;
 mod json_logs;
 mod kept_sessions;
 mod node;
-mod operator;
+
 mod recover;
 mod secrets;
 mod spans;

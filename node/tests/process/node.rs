@@ -1,179 +1,285 @@
-//! A process of `curfew serve`, and requests to it.
+//! The `curfew` binary: commands, nodes, and API requests to them.
 
-use curfew_platform::clock::wait;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::Duration;
-use test_support::free_address;
+use serde_json::{Value, json};
+use std::fs::{self, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::LazyLock;
+use tempfile::TempDir;
+use test_support::http::{self, Headers, HttpResponse, NOT_APPLIED};
+use test_support::{ServeProcess, clean_command, free_address, wait_until};
 
-/// Longer than a node needs to answer on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_curfew");
 
-/// A process of `curfew serve`, killed when it is dropped.
-pub(crate) struct ServeProcess {
-    process: Child,
-    pub(crate) api: SocketAddr,
-    pub(crate) admin: SocketAddr,
-    pub(crate) peer: SocketAddr,
+/// With these timers, a busy machine causes neither elections nor stale nodes.
+const RELAXED_TIMERS: [(&str, &str); 5] = [
+    ("CURFEW__RAFT__HEARTBEAT_MS", "250"),
+    ("CURFEW__RAFT__ELECTION_MIN_MS", "2000"),
+    ("CURFEW__RAFT__ELECTION_MAX_MS", "3000"),
+    ("CURFEW__RAFT__REFRESH_INTERVAL_MS", "500"),
+    ("CURFEW__POLICY__MAX_STALENESS_MS", "10000"),
+];
+
+/// The binary, with the default settings of these tests.
+pub(crate) fn curfew() -> Command {
+    with_test_settings(BINARY)
 }
 
-impl ServeProcess {
-    pub(crate) fn start(data_dir: &Path) -> Self {
-        Self::start_by(Command::new(env!("CARGO_BIN_EXE_curfew")), data_dir)
-    }
-
-    /// A command that runs the program with a limit of open files.
-    pub(crate) fn with_files(limit: usize) -> Command {
-        let mut command = Command::new("sh");
-        command.args([
-            "-c",
-            &format!("ulimit -n {limit} && exec \"$0\" \"$@\""),
-            env!("CARGO_BIN_EXE_curfew"),
-        ]);
-        command
-    }
-
-    /// Starts a node by this command, on free ports.
-    pub(crate) fn start_by(mut command: Command, data_dir: &Path) -> Self {
-        let [api, admin, peer] = [0; 3].map(|_| free_address());
-        for (listener, address) in [("API", api), ("ADMIN", admin), ("PEER", peer)] {
-            command.env(format!("CURFEW__{listener}__LISTEN"), address.to_string());
-        }
-        command
-            .args(["serve", "--data-dir"])
-            .arg(data_dir)
-            .env("CURFEW__STORE__BALLAST_BYTES", "0");
-        let process = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the program starts");
-        Self {
-            process,
-            api,
-            admin,
-            peer,
-        }
-    }
-
-    /// Reads what the process prints until a line holds `text`.
-    pub(crate) fn wait_for(&mut self, text: &str) {
-        let lines = BufReader::new(self.process.stdout.take().expect("nobody has read it")).lines();
-        assert!(
-            lines.map_while(Result::ok).any(|line| line.contains(text)),
-            "the process never said {text:?}"
-        );
-    }
-
-    /// Reads the log until a line holds `text`.
-    pub(crate) fn logged(&mut self, text: &str) {
-        let lines = BufReader::new(self.process.stderr.take().expect("nobody has read it")).lines();
-        assert!(
-            lines.map_while(Result::ok).any(|line| line.contains(text)),
-            "the process never logged {text:?}"
-        );
-    }
-
-    /// Waits until the log holds `text`. Another thread reads on, and returns the whole log when the
-    /// process has ended.
-    pub(crate) fn collect_log(&mut self, text: &str) -> std::thread::JoinHandle<String> {
-        let mut rest = BufReader::new(self.process.stderr.take().expect("nobody has read it"));
-        let mut log = String::new();
-        while !log.contains(text) {
-            let read = rest.read_line(&mut log).expect("text");
-            assert!(read > 0, "the process never logged {text:?}: {log}");
-        }
-        std::thread::spawn(move || log + &std::io::read_to_string(rest).expect("text"))
-    }
-
-    pub(crate) fn is_running(&mut self) -> bool {
-        self.process.try_wait().expect("it is our child").is_none()
-    }
-
-    pub(crate) fn signal(&self) {
-        rustix::process::kill_process(
-            rustix::process::Pid::from_child(&self.process),
-            rustix::process::Signal::TERM,
-        )
-        .expect("it runs");
-    }
-
-    pub(crate) fn terminate(mut self) -> ExitStatus {
-        self.signal();
-        self.process.wait().expect("it is our child")
-    }
-
-    /// Waits until the process ends by itself. Returns its exit code and the last line of its
-    /// standard error.
-    pub(crate) fn end(mut self) -> (Option<i32>, String) {
-        let mut said = String::new();
-        self.process
-            .stderr
-            .take()
-            .expect("nobody has read it")
-            .read_to_string(&mut said)
-            .expect("text");
-        (
-            self.process.wait().expect("it is our child").code(),
-            said.lines().last().unwrap_or_default().to_owned(),
-        )
-    }
+/// Like [`curfew`], but a shell first runs `setup`, such as `ulimit -n 256`.
+pub(crate) fn curfew_after(setup: &str) -> Command {
+    let mut command = with_test_settings("sh");
+    command.args(["-c", &format!("{setup} && exec \"$0\" \"$@\""), BINARY]);
+    command
 }
 
-impl Drop for ServeProcess {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Waits until `fact` returns a value.
+/// Runs the binary to completion, and returns what it printed on both streams.
 #[track_caller]
-pub(crate) fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
-    let deadline = wait::Deadline::after(PATIENCE);
-    loop {
-        if let Some(fact) = fact() {
-            return fact;
-        }
-        assert!(!deadline.has_passed(), "waited in vain until {what}");
-        wait::sleep_thread(Duration::from_millis(2));
+pub(crate) fn run_curfew(args: &[&str], succeeds: bool) -> String {
+    curfew().args(args).printed(succeeds)
+}
+
+/// Starts a node and waits until it is ready.
+#[track_caller]
+pub(crate) fn serve(data_dir: &Path) -> ServeProcess {
+    ServeProcess::start(&mut curfew(), data_dir)
+}
+
+/// Waits until a node exits. Returns its exit code and the last line of its standard error.
+pub(crate) fn exit_reason(node: &ServeProcess) -> (Option<i32>, String) {
+    let (code, log) = (node.wait().code(), node.stderr());
+    (code, log.lines().last().unwrap_or_default().to_owned())
+}
+
+pub(crate) fn text(path: &Path) -> &str {
+    path.to_str().expect("the path is UTF-8")
+}
+
+pub(crate) fn both_streams(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+/// Shortcuts for short-lived commands.
+pub(crate) trait CommandExt {
+    /// Adds `--url` and `--admin-url` for this node.
+    fn at(&mut self, node: &ServeProcess) -> &mut Self;
+
+    /// Runs the command to completion, and repeats it while the node does not apply its request.
+    fn run(&mut self) -> Output;
+
+    /// Like `run`. Asserts success or failure, and returns the output of both streams.
+    fn printed(&mut self, succeeds: bool) -> String;
+}
+
+impl CommandExt for Command {
+    fn at(&mut self, node: &ServeProcess) -> &mut Self {
+        self.args(["--url", &format!("http://{}", node.api)])
+            .args(["--admin-url", &format!("http://{}", node.admin)])
+    }
+
+    #[track_caller]
+    fn run(&mut self) -> Output {
+        wait_until("the node accepts the command", || {
+            let output = self.stdin(Stdio::null()).output().expect("it starts");
+            let error = String::from_utf8_lossy(&output.stderr).into_owned();
+            if !output.status.success() && NOT_APPLIED.iter().any(|code| error.contains(code)) {
+                return Err(error);
+            }
+            Ok(output)
+        })
+    }
+
+    #[track_caller]
+    fn printed(&mut self, succeeds: bool) -> String {
+        let output = self.run();
+        let (printed, args) = (both_streams(&output), self.get_args());
+        assert_eq!(output.status.success(), succeeds, "{args:?}: {printed}");
+        printed
     }
 }
 
-/// A connection that is kept between requests.
-pub(crate) struct KeptConnection(BufReader<TcpStream>);
+/// A temporary directory for data directories and backups.
+pub(crate) struct TestFolders(TempDir);
 
-impl KeptConnection {
-    /// Connects as soon as the node listens.
-    pub(crate) fn open(to: SocketAddr) -> Self {
-        let stream = wait_until("the node listens", || TcpStream::connect(to).ok());
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-        Self(BufReader::new(stream))
+impl TestFolders {
+    pub(crate) fn new() -> Self {
+        Self(tempfile::tempdir().expect("a folder"))
     }
 
-    /// Sends a request without a body. Returns the head and the body of the response.
-    pub(crate) fn ask(&mut self, method: &str, path: &str) -> (String, String) {
-        write!(
-            self.0.get_mut(),
-            "{method} {path} HTTP/1.1\r\nHost: x\r\n\r\n"
-        )
-        .expect("the connection is open");
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            assert!(
-                self.0.read_line(&mut head).expect("a response") > 0,
-                "the connection was closed: {head:?}"
-            );
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Creates a data directory that contains only this cluster secret.
+    pub(crate) fn with_secret(&self, name: &str, secret: &Path) -> PathBuf {
+        let (data_dir, file) = (self.path(name), self.path(name).join("cluster.secret"));
+        fs::create_dir(&data_dir).expect("a new folder");
+        fs::copy(secret, &file).expect("a copy");
+        fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("a private file");
+        data_dir
+    }
+}
+
+/// A node whose commands find it through its settings, as they do on an operator's machine.
+pub(crate) struct OperatedNode {
+    pub(crate) node: ServeProcess,
+}
+
+impl OperatedNode {
+    /// Does not wait for the node.
+    pub(crate) fn launch(home: &TestFolders, name: &str, settings: &[(&str, &str)]) -> Self {
+        let node = ServeProcess::spawn(curfew().envs(settings.iter().copied()), &home.path(name));
+        Self { node }
+    }
+
+    pub(crate) fn start(home: &TestFolders, name: &str, settings: &[(&str, &str)]) -> Self {
+        let started = Self::launch(home, name, settings);
+        started.node.wait_for_stdout("is ready");
+        started
+    }
+
+    pub(crate) fn root(&self) -> ApiClient {
+        ApiClient::root(&self.node)
+    }
+
+    /// Asserts the exit code, and returns what the command printed on both streams.
+    #[track_caller]
+    pub(crate) fn run(&self, args: &[&str], code: i32) -> String {
+        let output = curfew()
+            .args(args)
+            .env("CURFEW__API__LISTEN", self.node.api.to_string())
+            .env("CURFEW__ADMIN__LISTEN", self.node.admin.to_string())
+            .env("CURFEW__NODE__DATA_DIR", &self.node.data_dir)
+            .run();
+        let printed = both_streams(&output);
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {printed}");
+        printed
+    }
+
+    /// The finding of `curfew doctor` with this name.
+    pub(crate) fn finding(&self, name: &str) -> Option<Value> {
+        let report: Value =
+            serde_json::from_str(&self.run(&["doctor", "--json"], 0)).expect("JSON");
+        let mut findings = report["findings"].as_array().expect("findings").iter();
+        findings.find(|finding| finding["name"] == name).cloned()
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_without(&self, name: &str) {
+        wait_until(&format!("{name} ends"), || self.finding(name).is_none());
+    }
+}
+
+/// Sends requests to one listener with an API key.
+pub(crate) struct ApiClient {
+    to: SocketAddr,
+    pub(crate) key: String,
+}
+
+impl ApiClient {
+    pub(crate) fn new(to: SocketAddr, key: &str) -> Self {
+        let key = key.trim().to_owned();
+        Self { to, key }
+    }
+
+    /// The `api` listener, with the root key in the data directory.
+    pub(crate) fn root(node: &ServeProcess) -> Self {
+        Self::new(node.api, &node.root_key())
+    }
+
+    /// The `admin` listener, with the root key in the data directory.
+    pub(crate) fn admin(node: &ServeProcess) -> Self {
+        Self::new(node.admin, &node.root_key())
+    }
+
+    /// Sends a request with additional headers. A null body is omitted.
+    #[track_caller]
+    pub(crate) fn send(
+        &self,
+        method: &str,
+        path: &str,
+        more: Headers<'_>,
+        body: &Value,
+    ) -> HttpResponse {
+        let bearer = format!("Bearer {}", self.key);
+        let mut headers = [&[("Authorization", bearer.as_str())], more].concat();
+        if body.is_null() {
+            return http::send(self.to, method, path, &headers, b"");
         }
-        let length = head
-            .to_lowercase()
-            .split("content-length: ")
-            .nth(1)
-            .and_then(|rest| rest.lines().next()?.parse().ok());
-        let mut body = vec![0; length.expect("a length")];
-        self.0.read_exact(&mut body).expect("the whole body");
-        (head, String::from_utf8(body).expect("text"))
+        headers.push(("Content-Type", "application/json"));
+        http::send(self.to, method, path, &headers, body.to_string().as_bytes())
     }
+
+    pub(crate) fn get(&self, path: &str) -> HttpResponse {
+        self.send("GET", path, &[], &Value::Null)
+    }
+
+    pub(crate) fn post(&self, path: &str, body: &Value) -> HttpResponse {
+        self.send("POST", path, &[], body)
+    }
+
+    pub(crate) fn patch(&self, path: &str, body: &Value) -> HttpResponse {
+        self.send("PATCH", path, &[], body)
+    }
+
+    /// The value of a metric that has no labels.
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
+        let metrics = self.get("/metrics").expect(200, "").text;
+        let mut series = metrics.lines().filter_map(|line| line.split_once(' '));
+        series.find(|(known, _)| *known == name)?.1.parse().ok()
+    }
+
+    /// Starts a session. Returns its token and its JWT.
+    pub(crate) fn start(&self, user: &str) -> [String; 2] {
+        let started = self.post("/v1/sessions", &json!({ "user_id": user }));
+        let started = started.expect(201, "");
+        ["/session_token", "/session_jwt"].map(|pointer| started.text_of(pointer))
+    }
+
+    /// Whether authentication, introspection, and forward authentication accept a credential.
+    pub(crate) fn accepts(&self, credential: &str) -> [bool; 3] {
+        let kind = if credential.starts_with("cft_") {
+            "session_token"
+        } else {
+            "session_jwt"
+        };
+        let authenticated = self.post("/v1/sessions/authenticate", &json!({ kind: credential }));
+        let headers = [
+            ("Authorization", &*format!("Bearer {}", self.key)),
+            ("Content-Type", "application/x-www-form-urlencoded"),
+        ];
+        let form = format!("token={credential}");
+        let introspected = http::send(
+            self.to,
+            "POST",
+            "/oauth2/introspect",
+            &headers,
+            form.as_bytes(),
+        );
+        let headers = [
+            ("Curfew-Api-Key", self.key.as_str()),
+            ("Authorization", &format!("Bearer {credential}")),
+        ];
+        let forwarded = http::send(self.to, "GET", "/v1/forward-auth", &headers, b"");
+        for response in [&authenticated, &forwarded] {
+            assert!([200, 401].contains(&response.status), "{response:?}");
+        }
+        [
+            authenticated.status == 200,
+            introspected.body["active"] == true,
+            forwarded.status == 200,
+        ]
+    }
+}
+
+fn with_test_settings(program: &str) -> Command {
+    // Unused ports replace the defaults, so that no command can reach a developer's own node.
+    static UNUSED: LazyLock<[(&str, String); 2]> = LazyLock::new(|| {
+        ["CURFEW__API__LISTEN", "CURFEW__ADMIN__LISTEN"]
+            .map(|name| (name, free_address().to_string()))
+    });
+    let mut command = clean_command(program);
+    command.envs(RELAXED_TIMERS).envs(UNUSED.clone());
+    command
 }

@@ -1,13 +1,12 @@
 //! What the cluster secret encrypts, through a change of the secret, a theft and a restore.
 
-use crate::backup::{TestFolders, text};
-use crate::node::{PATIENCE, ServeProcess};
+use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::Command;
-use test_support::free_address;
+use test_support::redis::RedisClient;
+use test_support::{ServeProcess, free_address};
 
 const OLD: &str = "the-old-cluster-secret-of-these-tests";
 const NEW: &str = "the-new-cluster-secret-of-these-tests";
@@ -16,19 +15,10 @@ const STORED: &str = "sess:GzQoI0jwT5yQ2bLkXv7nPd0000000001";
 const VALUE: &str = r#"{"cookie":{"path":"/"},"passport":{"user":"dora"}}"#;
 
 fn program(secrets: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command.env("CURFEW_CLUSTER_SECRET", secrets.join(" "));
     command.env("CURFEW_ROOT_KEY", ROOT);
     command
-}
-
-/// Runs a command, and returns what it printed on both streams.
-#[track_caller]
-fn said(command: &mut Command, succeeds: bool) -> String {
-    let output = command.output().expect("the program runs");
-    let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
-    assert_eq!(output.status.success(), succeeds, "{said}");
-    said
 }
 
 struct Node {
@@ -42,8 +32,7 @@ impl Node {
         let (mut command, redis) = (program(secrets), free_address());
         command.env("CURFEW__REDIS__LISTEN", redis.to_string());
         command.env("CURFEW__LOG__LEVEL", "error");
-        let mut process = ServeProcess::start_by(command, &home.path(name));
-        process.wait_for("is ready");
+        let process = ServeProcess::start(&mut command, &home.path(name));
         let root = ROOT.to_owned();
         Self {
             process,
@@ -68,30 +57,14 @@ impl Node {
 
     #[track_caller]
     fn run(&self, args: &[&str], succeeds: bool) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut command = curfew();
         command.args(args).env("CURFEW_API_KEY", &self.root);
-        command.args(["--url", &format!("http://{}", self.process.api)]);
-        command.args(["--admin-url", &format!("http://{}", self.process.admin)]);
-        said(&mut command, succeeds)
+        command.at(&self.process).printed(succeeds)
     }
 
     /// The answer to one command of the Redis protocol.
     fn redis(&self, words: &[&str]) -> String {
-        let mut stream = TcpStream::connect(self.redis).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-        for command in [&["AUTH", &self.root], words, &["QUIT"]] {
-            let words = command
-                .iter()
-                .map(|it| format!("${}\r\n{it}\r\n", it.len()));
-            let words = words.collect::<Vec<_>>().concat();
-            write!(stream, "*{}\r\n{words}", command.len()).expect("it is open");
-        }
-        let mut answers = String::new();
-        stream.read_to_string(&mut answers).expect("the answers");
-        let answer = answers
-            .strip_prefix("+OK\r\n")
-            .and_then(|it| it.strip_suffix("+OK\r\n"));
-        answer.unwrap_or_else(|| panic!("{answers}")).to_owned()
+        RedisClient::log_in(self.redis, &self.root).call(words)
     }
 
     fn lists_the_stored_session(&self) -> bool {
@@ -103,15 +76,10 @@ impl Node {
     }
 
     fn post(&self, path: &str, idempotency_key: Option<&str>, body: &Value) -> Value {
-        let config = ureq::Agent::config_builder().http_status_as_error(false);
-        let agent = config.proxy(None).build().new_agent();
-        let mut request = agent.post(format!("http://{}{path}", self.process.api));
-        if let Some(key) = idempotency_key {
-            request = request.header("Idempotency-Key", key);
-        }
-        let request = request.header("Authorization", format!("Bearer {}", self.root));
-        let mut response = request.send_json(body).expect("a response");
-        response.body_mut().read_json().expect("JSON")
+        let header = idempotency_key.map(|key| ("Idempotency-Key", key));
+        ApiClient::new(self.process.api, &self.root)
+            .send("POST", path, header.as_slice(), body)
+            .body
     }
 
     fn login(&self, user: &str, idempotency_key: Option<&str>) -> Value {
@@ -152,7 +120,7 @@ fn with_backup(home: &TestFolders, command: &[&str], name: &str, secrets: &[&str
     let mut run = program(secrets);
     run.args(command).arg(home.path("backup"));
     run.arg("--passphrase-file").arg(home.path("passphrase"));
-    said(run.arg("--data-dir").arg(home.path(name)), true)
+    run.arg("--data-dir").arg(home.path(name)).printed(true)
 }
 
 /// Restores the backup with the export.

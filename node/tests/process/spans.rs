@@ -3,13 +3,11 @@
 //! 1. Start a session, change it and revoke it over HTTP. Store and delete one over `redis`.
 //! 2. Stop the node, and read its log.
 
-use crate::backup::ApiClient;
-use crate::node::{PATIENCE, ServeProcess};
+use crate::node::{ApiClient, curfew};
 use serde_json::{Value, json};
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
-use test_support::free_address;
+use std::net::SocketAddr;
+use test_support::redis::RedisClient;
+use test_support::{ServeProcess, free_address};
 
 const USER: &str = "ada-the-user";
 const SESSION_KEY: &str = "sess:a-key-that-is-a-credential";
@@ -83,28 +81,29 @@ fn step(line: &Value) -> String {
 fn log_of_writes(level: &str) -> Vec<Value> {
     let (dir, redis) = (tempfile::tempdir().expect("a directory"), free_address());
     let data = dir.path().join("data");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command
         .env("CURFEW__LOG__FORMAT", "json")
         .env("CURFEW__LOG__LEVEL", level)
         .env("CURFEW__REDIS__LISTEN", redis.to_string());
-    let mut node = ServeProcess::start_by(command, &data);
-    let log = node.collect_log("the node is ready");
-    let root_key = std::fs::read_to_string(data.join("root.key")).expect("the root key");
-    let root = ApiClient::new(node.api, &root_key);
+    let node = ServeProcess::spawn(&mut command, &data);
+    node.wait_for_stderr("the node is ready");
+    let root = ApiClient::root(&node);
 
     // 1
-    let (status, started) = root.post("/v1/sessions", &json!({ "user_id": USER }));
-    assert_eq!(status, 201, "{started}");
+    let started = root
+        .post("/v1/sessions", &json!({ "user_id": USER }))
+        .expect(201, "")
+        .body;
     let id = text(&started["session"]["session_id"]);
     root.patch(&format!("/v1/sessions/{id}"), &json!({"claims": {"a": 1}}));
-    let (status, revoked) = root.post("/v1/sessions/revoke", &json!({ "session_id": id }));
-    assert_eq!(status, 200, "{revoked}");
+    root.post("/v1/sessions/revoke", &json!({ "session_id": id }))
+        .expect(200, "");
     store_and_delete(redis, &root.key);
 
     // 2
     assert!(node.terminate().success());
-    let log = log.join().expect("the log was read");
+    let log = node.stderr();
     let (token, jwt) = (
         text(&started["session_token"]),
         text(&started["session_jwt"]),
@@ -118,22 +117,14 @@ fn log_of_writes(level: &str) -> Vec<Value> {
 }
 
 fn store_and_delete(redis: SocketAddr, api_key: &str) {
-    let stream = TcpStream::connect(redis).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    let mut answers = BufReader::new(&stream).lines();
+    let mut client = RedisClient::log_in(redis, api_key);
     // The end of a session without a user is no revocation.
     let value = json!({"cookie": {}, "passport": {"user": USER}, "cart": STORED_VALUE}).to_string();
-    for (words, answer) in [
-        (&["AUTH", api_key][..], "+OK"),
-        (&["SET", SESSION_KEY, &value, "EX", "600"], "+OK"),
-        (&["DEL", SESSION_KEY], ":1"),
-    ] {
-        write!(&stream, "*{}\r\n", words.len()).expect("the connection is open");
-        for word in words {
-            write!(&stream, "${}\r\n{word}\r\n", word.len()).expect("the connection is open");
-        }
-        assert_eq!(answers.next().expect("an answer").expect("text"), answer);
-    }
+    assert_eq!(
+        client.call(&["SET", SESSION_KEY, &value, "EX", "600"]),
+        "+OK\r\n"
+    );
+    assert_eq!(client.call(&["DEL", SESSION_KEY]), ":1\r\n");
 }
 
 fn text(value: &Value) -> &str {

@@ -3,14 +3,16 @@
 //! The header of the store is a named pipe here. So a start lasts until the test writes the header
 //! into it.
 
-use crate::node::{KeptConnection, ServeProcess};
+use crate::node::{CommandExt as _, curfew, exit_reason, serve};
+use rustix::process::Signal;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;
-use test_support::free_address;
+use test_support::http::HttpConnection;
+use test_support::{ServeProcess, free_address, wait_until};
 
 /// A store that a node can read only when the test has written its header.
 struct SlowStore {
@@ -21,19 +23,12 @@ struct SlowStore {
 impl SlowStore {
     fn make() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut node = ServeProcess::start(&dir.path().join("data"));
-        node.wait_for("is ready");
+        let node = serve(&dir.path().join("data"));
         assert!(node.terminate().success());
         let path = dir.path().join("data/FORMAT");
         let header = fs::read(&path).expect("the store has a header");
         fs::remove_file(&path).expect("removed");
-        assert!(
-            Command::new("mkfifo")
-                .arg(&path)
-                .status()
-                .expect("mkfifo runs")
-                .success()
-        );
+        Command::new("mkfifo").arg(&path).printed(true);
         Self { dir, header }
     }
 
@@ -53,7 +48,7 @@ impl SlowStore {
 #[test]
 fn signal_during_the_start_stops_the_node() {
     let store = SlowStore::make();
-    let node = ServeProcess::start(&store.data_dir());
+    let node = ServeProcess::spawn(&mut curfew(), &store.data_dir());
     let unwritten = store.wait_for_reader();
     assert_eq!(node.terminate().code(), Some(0));
     drop(unwritten);
@@ -62,66 +57,43 @@ fn signal_during_the_start_stops_the_node() {
 #[test]
 fn starting_node_answers_on_connections_that_it_keeps() {
     let store = SlowStore::make();
-    let node = ServeProcess::start(&store.data_dir());
+    let node = ServeProcess::spawn(&mut curfew(), &store.data_dir());
     let mut header = store.wait_for_reader();
     let (mut api, mut admin) = (
-        KeptConnection::open(node.api),
-        KeptConnection::open(node.admin),
+        HttpConnection::open(node.api),
+        HttpConnection::open(node.admin),
     );
     for connection in [&mut api, &mut admin] {
+        assert!(connection.get("/livez").status == 200);
+        let ready = connection.get("/readyz?verbose");
         assert!(
-            connection
-                .ask("GET", "/livez")
-                .0
-                .starts_with("HTTP/1.1 200")
-        );
-        let (head, body) = connection.ask("GET", "/readyz?verbose");
-        assert!(
-            head.starts_with("HTTP/1.1 503") && body.contains("this node is starting: opening"),
-            "{body}"
+            ready.status == 503 && ready.text.contains("this node is starting: opening"),
+            "{ready:?}"
         );
     }
-    let (head, body) = api.ask("GET", "/v1/revocations");
-    assert!(
-        head.starts_with("HTTP/1.1 503")
-            && head.contains("retry-after")
-            && body.contains("\"node_stale\""),
-        "{head}{body}"
-    );
-    assert!(api.ask("GET", "/nowhere").0.starts_with("HTTP/1.1 404"));
+    let stale = api.get("/v1/revocations").expect(503, "node_stale");
+    assert!(stale.header("retry-after").is_some(), "{stale:?}");
+    assert!(api.get("/nowhere").status == 404);
     header.write_all(&store.header).expect("the node reads it");
     drop(header);
     for connection in [&mut api, &mut admin] {
-        while connection
-            .ask("GET", "/readyz")
-            .0
-            .starts_with("HTTP/1.1 503")
-        {
-            std::thread::yield_now();
-        }
-        assert!(
-            connection
-                .ask("GET", "/readyz")
-                .0
-                .starts_with("HTTP/1.1 200")
-        );
+        wait_until("the node has started", || {
+            connection.get("/readyz").status != 503
+        });
+        assert_eq!(connection.get("/readyz").status, 200);
     }
-    assert!(
-        api.ask("GET", "/v1/revocations")
-            .0
-            .starts_with("HTTP/1.1 401")
-    );
+    assert!(api.get("/v1/revocations").status == 401);
 }
 
 #[test]
 fn failed_start_exits_with_its_reason() {
     let store = SlowStore::make();
-    let node = ServeProcess::start(&store.data_dir());
+    let node = ServeProcess::spawn(&mut curfew(), &store.data_dir());
     store
         .wait_for_reader()
         .write_all(b"another file\n")
         .expect("the node reads it");
-    let (code, said) = node.end();
+    let (code, said) = exit_reason(&node);
     assert!(
         code == Some(2) && said.starts_with("curfew: ") && said.contains("data"),
         "{code:?} {said}"
@@ -134,12 +106,14 @@ fn port_in_use_and_wrong_settings_exit_differently() {
     let dir = tempfile::tempdir().expect("a directory");
     let taken = TcpListener::bind(free_address()).expect("a free port");
     let serve = |listen: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut command = curfew();
         command
             .args(["serve", "--data-dir"])
             .arg(dir.path().join("data"))
-            .env("CURFEW__API__LISTEN", listen);
-        command.output().expect("the program runs").status.code()
+            .env("CURFEW__API__LISTEN", listen)
+            .env("CURFEW__ADMIN__LISTEN", free_address().to_string())
+            .env("CURFEW__PEER__LISTEN", free_address().to_string());
+        command.run().status.code()
     };
     assert_eq!(
         serve(&taken.local_addr().expect("bound").to_string()),
@@ -156,7 +130,10 @@ fn member_without_its_data_does_not_start() {
         "this machine runs node 3 of cluster 7f3ac210\n",
     )
     .expect("written");
-    let (code, said) = ServeProcess::start(&dir.path().join("data")).end();
+    let (code, said) = exit_reason(&ServeProcess::spawn(
+        &mut curfew(),
+        &dir.path().join("data"),
+    ));
     assert!(
         code == Some(2)
             && said.contains("has no data, but this machine runs node 3 of cluster 7f3ac210"),
@@ -172,22 +149,18 @@ fn member_without_its_data_does_not_start() {
 #[test]
 fn stopping_node_still_answers_during_its_delay() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command.env("CURFEW__NODE__SHUTDOWN_DELAY_SECONDS", "300");
-    let mut node = ServeProcess::start_by(command, &dir.path().join("data"));
-    node.wait_for("is ready");
-    node.signal();
-    while KeptConnection::open(node.api)
-        .ask("GET", "/readyz")
-        .0
-        .starts_with("HTTP/1.1 200")
-    {
-        std::thread::yield_now();
-    }
-    let (head, _) = KeptConnection::open(node.api).ask("GET", "/v1/revocations");
-    assert!(
-        head.starts_with("HTTP/1.1 401"),
-        "a new connection is served: {head}"
+    let node = ServeProcess::start(&mut command, &dir.path().join("data"));
+    node.signal(Signal::TERM);
+    let get = |path| HttpConnection::open(node.api).get(path);
+    wait_until("the node is no longer ready", || {
+        get("/readyz").status != 200
+    });
+    assert_eq!(
+        get("/v1/revocations").status,
+        401,
+        "a new connection is served"
     );
     assert!(node.terminate().success());
 }
@@ -197,8 +170,7 @@ fn stopping_node_still_answers_during_its_delay() {
 fn g5_contradicting_data_is_never_served_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");
-    let mut node = ServeProcess::start(&data_dir);
-    node.wait_for("is ready");
+    let node = serve(&data_dir);
     assert!(node.terminate().success());
     let path = data_dir.join("history");
     let mut history: serde_json::Value =
@@ -206,12 +178,12 @@ fn g5_contradicting_data_is_never_served_again() {
     history["history"]["contradiction"] = "replace this node".into();
     fs::write(&path, history.to_string()).expect("written");
 
-    let mut node = ServeProcess::start(&data_dir);
-    node.logged("replace this node");
-    let mut admin = KeptConnection::open(node.admin);
-    let ready = std::iter::repeat_with(|| admin.ask("GET", "/readyz?verbose").1)
-        .find(|body| !body.contains("is starting"))
-        .expect("an answer");
+    let node = ServeProcess::spawn(&mut curfew(), &data_dir);
+    node.wait_for_stderr("replace this node");
+    let mut admin = HttpConnection::open(node.admin);
+    let ready = wait_until("the node has started", || {
+        Some(admin.get("/readyz?verbose").text).filter(|body| !body.contains("is starting"))
+    });
     assert!(
         ready.contains("\"not_ready\"") && ready.contains("replace this node"),
         "{ready}"

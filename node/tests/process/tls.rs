@@ -1,7 +1,7 @@
 //! `api` and `admin` over https: certificates, clients that trust them or do not, and idle
 //! connections.
 
-use crate::node::{KeptConnection, PATIENCE, ServeProcess, wait_until};
+use crate::node::{CommandExt as _, curfew, curfew_after};
 use curfew_verifier::{Fact, Loss, TlsFault, Verifier};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject as _;
@@ -13,9 +13,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, mpsc};
-use test_support::free_address;
+use test_support::http::HttpConnection;
+use test_support::{DEADLINE, Process, ServeProcess, free_address, wait_until};
 
 /// A directory with a CA and the certificate that it issued.
 pub(crate) struct TestAuthority {
@@ -62,15 +63,12 @@ impl TestAuthority {
     }
 
     /// Starts a node whose `api` speaks https; `admin` does not.
-    pub(crate) fn start(&self, command: Command) -> ServeProcess {
-        let mut command = command;
+    pub(crate) fn start(&self, mut command: Command) -> ServeProcess {
         command
             .env("CURFEW__API__CERTIFICATE_FILE", self.path("server.pem"))
             .env("CURFEW__API__PRIVATE_KEY_FILE", self.path("server.key"));
         command.env("CURFEW__ADMIN__METRICS_PUBLIC", "true");
-        let mut node = ServeProcess::start_by(command, &self.path("data"));
-        node.wait_for("is ready");
-        node
+        ServeProcess::start(&mut command, &self.path("data"))
     }
 
     /// Runs `curfew session start` against this address. Returns its output or its error.
@@ -90,7 +88,7 @@ impl TestAuthority {
         if let Some(file) = ca_file {
             command.arg("--ca-file").arg(file);
         }
-        let output = command.output().expect("the program runs");
+        let output = command.run();
         let said: Value = serde_json::from_slice(if output.status.success() {
             &output.stdout
         } else {
@@ -113,10 +111,6 @@ pub(crate) fn new_ca() -> (Issuer<'static, KeyPair>, String) {
     (Issuer::new(params, key), pem)
 }
 
-pub(crate) fn curfew() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_curfew"))
-}
-
 fn connect(home: &TestAuthority, to: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
     handshake(to, &home.ca_pem).expect("a handshake")
 }
@@ -137,8 +131,7 @@ pub(crate) fn handshake(
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let mut session =
         ClientConnection::new(Arc::new(config), ServerName::from(to.ip())).expect("a session");
-    let mut socket = TcpStream::connect(to)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    let mut socket = test_support::connect(to)?;
     session.complete_io(&mut socket)?;
     Ok(StreamOwned::new(session, socket))
 }
@@ -208,10 +201,7 @@ fn beside(
             home.path("server.key"),
         );
     }
-    let output = command
-        .envs(more.iter().copied())
-        .output()
-        .expect("the program runs");
+    let output = command.envs(more.iter().copied()).run();
     (
         output.status.code(),
         String::from_utf8_lossy(if output.status.success() {
@@ -252,7 +242,7 @@ fn commands_find_the_node_by_its_settings() {
 
     let (ca, other) = (
         home.path("ca.pem").display().to_string(),
-        "https://127.0.0.1:1",
+        &*format!("https://{}", free_address()),
     );
     let (code, said) = run(&["health"], &[("CURFEW__ADMIN__CERTIFICATE_FILE", &ca)]);
     assert!(
@@ -262,9 +252,7 @@ fn commands_find_the_node_by_its_settings() {
     // A flag comes before the environment, and that before the settings.
     let (code, said) = run(&["health"], &[("CURFEW_ADMIN_URL", other)]);
     assert!(
-        code == Some(1)
-            && said.contains("https://127.0.0.1:1")
-            && said.contains("CURFEW_ADMIN_URL"),
+        code == Some(1) && said.contains(other) && said.contains("CURFEW_ADMIN_URL"),
         "{said}"
     );
     let url = format!("https://{}", node.admin);
@@ -283,7 +271,7 @@ fn new_certificate_is_used_without_a_restart() {
     let home = TestAuthority::new();
     let node = home.start(curfew());
     let (https, ca) = (format!("https://{}", node.api), home.path("ca.pem"));
-    let mut open = connect(&home, node.api);
+    let open = connect(&home, node.api);
     home.issue("127.0.0.1", 2020);
     let error = wait_until("the new certificate is shown", || {
         home.start_session(&https, Some(&ca)).err()
@@ -292,18 +280,15 @@ fn new_certificate_is_used_without_a_restart() {
         error.contains("its certificate expired at 2020-01-01T00:00:00Z"),
         "{error}"
     );
-    let (_, metrics) = KeptConnection::open(node.admin).ask("GET", "/metrics");
+    let metrics = HttpConnection::open(node.admin).get("/metrics").text;
     assert!(
         metrics.contains(
             "curfew_certificate_expiration_timestamp_seconds{listener=\"api\"} 1577836800\n"
         ),
         "{metrics}"
     );
-    open.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
-        .expect("the open connection goes on");
-    let mut status = [0; 12];
-    open.read_exact(&mut status).expect("an answer");
-    assert_eq!(&status, b"HTTP/1.1 200");
+    // The open connection continues.
+    HttpConnection::new(open).get("/livez").expect(200, "");
 }
 
 #[test]
@@ -311,10 +296,7 @@ fn verifier_follows_a_node_over_https() {
     let home = TestAuthority::new();
     let node = home.start(curfew());
     let https = format!("https://{}", node.api);
-    let root_key = fs::read_to_string(home.path("data/root.key"))
-        .expect("the root key")
-        .trim()
-        .to_owned();
+    let root_key = node.root_key();
     let builder = || {
         Verifier::builder()
             .nodes([&https])
@@ -345,7 +327,7 @@ fn verifier_follows_a_node_over_https() {
         .expect("a verifier");
     // Other facts may come first, for example that the keys are missing.
     wait_until("the CA is named", || {
-        let fact = told.recv_timeout(PATIENCE).expect("a fact");
+        let fact = told.recv_timeout(DEADLINE).expect("a fact");
         matches!(
             fact,
             Fact::Lost {
@@ -353,7 +335,6 @@ fn verifier_follows_a_node_over_https() {
                 ..
             }
         )
-        .then_some(())
     });
 }
 
@@ -373,40 +354,18 @@ fn sidecar_follows_a_node_over_https() {
             "--ca-file",
         ])
         .arg(home.path("ca.pem"));
-    let _sidecar = Killed(
-        command
-            .arg("--key-file")
-            .arg(home.path("data/root.key"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the program starts"),
-    );
-    let mut connection = KeptConnection::open(address);
+    let _sidecar = Process::spawn(command.arg("--key-file").arg(home.path("data/root.key")));
+    let mut connection = HttpConnection::open(address);
     wait_until("the sidecar is ready", || {
-        connection
-            .ask("GET", "/readyz")
-            .0
-            .starts_with("HTTP/1.1 200")
-            .then_some(())
+        connection.get("/readyz").status == 200
     });
-}
-
-/// A process that is killed at the end of the test.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[test]
 fn idle_tls_connections_give_way() {
     const FILES: usize = 256;
     let home = TestAuthority::new();
-    let node = home.start(ServeProcess::with_files(FILES));
+    let node = home.start(curfew_after(&format!("ulimit -n {FILES}")));
     let mut first = connect(&home, node.api);
     // The node must close idle connections. Otherwise it has no file left for the last one.
     let _idle: Vec<_> = (0..FILES).map(|_| connect(&home, node.api)).collect();
@@ -414,20 +373,16 @@ fn idle_tls_connections_give_way() {
         !matches!(first.read(&mut [0]), Ok(1..)),
         "an idle connection was answered"
     );
-    let mut last = connect(&home, node.api);
-    last.write_all(b"GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
-        .expect("sent");
-    let mut status = [0; 12];
-    last.read_exact(&mut status).expect("an answer");
-    assert_eq!(&status, b"HTTP/1.1 200");
+    HttpConnection::new(connect(&home, node.api))
+        .get("/readyz")
+        .expect(200, "");
 }
 
 #[test]
 fn client_without_a_handshake_is_let_go() {
     let home = TestAuthority::new();
     let node = home.start(curfew());
-    let mut silent = TcpStream::connect(node.api).expect("the node listens");
-    silent.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    let mut silent = test_support::connect(node.api).expect("the node listens");
     assert_eq!(
         silent
             .read(&mut [0])
@@ -440,13 +395,13 @@ fn client_without_a_handshake_is_let_go() {
 fn stop_ends_tls_connections_cleanly() {
     let home = TestAuthority::new();
     let node = home.start(curfew());
-    let root_key = fs::read_to_string(home.path("data/root.key")).expect("the root key");
+
     let (mut stream, mut idle) = (connect(&home, node.api), connect(&home, node.api));
     let _without_handshake = TcpStream::connect(node.api).expect("the node listens");
     write!(
         stream,
         "GET /v1/revocations/stream HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\r\n",
-        root_key.trim()
+        node.root_key()
     )
     .expect("sent");
     let mut head = [0; 12];
@@ -478,7 +433,7 @@ fn check_warns_of_an_expired_certificate() {
             .env("CURFEW__API__CERTIFICATE_FILE", home.path("server.pem"))
             .env("CURFEW__API__PRIVATE_KEY_FILE", home.path("server.key"));
         command.env("CURFEW__CLUSTER__ISSUER", "https://id.example.com");
-        let output = command.output().expect("the program runs");
+        let output = command.run();
         (
             output.status.success(),
             String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -512,7 +467,7 @@ fn wrong_certificate_is_named_by_check_and_start() {
         command
             .env("CURFEW__API__CERTIFICATE_FILE", home.path("server.pem"))
             .env("CURFEW__API__PRIVATE_KEY_FILE", home.path("server.key"));
-        let output = command.output().expect("the program runs");
+        let output = command.run();
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{said}");
         assert!(

@@ -1,12 +1,12 @@
 //! The logins and logouts of the last hour.
 
 use super::receipts;
-use crate::node::{KEY, start_in};
+use crate::node::{KEY, start_in, start_with_default_timers};
 use serde_json::json;
 
 #[test]
 fn activity_shows_logins_and_logouts() {
-    let (node, _stopper) = start_in("http-activity");
+    let (node, _stopper) = start_with_default_timers("http-activity");
     let laptop =
         node.start_with(&json!({"user_id": "ann", "attributes": {"device": "MacBook Air"}}));
     (0..3).for_each(|_| drop(node.start("bob")));

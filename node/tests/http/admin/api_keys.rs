@@ -1,11 +1,13 @@
 //! API keys, from their creation to their end.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::feed::Events;
-use crate::node::{HttpNode, KEY, NewApiKey, node, wait_until};
+use crate::node::{HttpNode, KEY, NewApiKey, node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 const KEYS: &str = "/admin/v1/api-keys";
 
@@ -14,7 +16,7 @@ fn opens(node: HttpNode, key: &str) -> bool {
     match reply.status {
         200 => true,
         401 => {
-            assert_eq!(reply.code(), "api_key_invalid", "{reply:?}");
+            assert_eq!(reply.problem(), "api_key_invalid", "{reply:?}");
             false
         }
         _ => panic!("{reply:?}"),
@@ -205,7 +207,7 @@ fn expired_key_says_so_and_cannot_be_rotated() {
 /// The scopes of the key that makes the requests.
 const OWN: &[&str] = &["admin:read", "admin:write", "sessions:read"];
 
-fn lacks(reply: HttpReply, scope: &str) {
+fn lacks(reply: HttpResponse, scope: &str) {
     let reply = reply.expect(403, "insufficient_scope");
     assert!(reply.detail().contains(scope), "{reply:?}");
 }
@@ -281,15 +283,24 @@ fn key_cannot_rotate_a_key_with_more_scopes() {
 fn the_streams_of_a_key_end_with_it() {
     let node = node();
     for how in ["revoked", "replaced", "expired"] {
-        let expires_in = if how == "expired" { 2 } else { 3600 };
-        let body = json!({"name": format!("stream {how}"), "scopes": ["revocations:read"], "expires_in_seconds": expires_in});
-        let made = node.post(KEYS, &body).expect(201, "");
-        let made = NewApiKey {
-            id: made.text_of("/api_key/id"),
-            key: made.text_of("/key"),
-        };
-        let mut stream = Events::open_as(&made.key, node, "", "Connection: close\r\n");
-        stream.next_named("heartbeat");
+        let mut expires_in = if how == "expired" { 1 } else { 3600 };
+        // On a busy machine, a short-lived key can expire before its stream is open.
+        let (made, mut stream) = wait_until("the stream is open", || {
+            expires_in *= 2;
+            let body = json!({"name": format!("stream {how} {expires_in}"), "scopes": ["revocations:read"], "expires_in_seconds": expires_in});
+            let made = node.post(KEYS, &body).expect(201, "");
+            let made = NewApiKey {
+                id: made.text_of("/api_key/id"),
+                key: made.text_of("/key"),
+            };
+            let stream = Events::open_as(&made.key, node, "", "Connection: close\r\n");
+            (stream.head.status == 200).then_some((made, stream))
+        });
+        stream.next_named(if how == "expired" {
+            "hello"
+        } else {
+            "heartbeat"
+        });
         match how {
             "revoked" => drop(node.ask("DELETE", &made.path(), None).expect(200, "")),
             "replaced" => drop(

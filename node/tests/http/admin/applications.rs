@@ -1,12 +1,13 @@
 //! Applications that an operator has added: their own sessions, users and audience.
 
 use crate::node::{HttpNode, start_shared, start_with};
-use crate::redis::{RedisClient, with_redis};
+use crate::redis::with_redis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_model::domain::OTHER_USER;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
+use test_support::http::HttpResponse;
 
 fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
@@ -26,11 +27,11 @@ impl App {
         Self::add(node(), &json!({"name": name}))
     }
 
-    fn post(&self, path: &str, body: &Value) -> crate::client::HttpReply {
+    fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.0.ask_as(&self.1, "POST", path, Some(body))
     }
 
-    fn get(&self, path: &str) -> crate::client::HttpReply {
+    fn get(&self, path: &str) -> HttpResponse {
         self.0.ask_as(&self.1, "GET", path, None)
     }
 
@@ -320,20 +321,20 @@ fn application_is_removed_only_when_unused() {
 #[test]
 fn ended_login_counts_only_in_its_application() {
     let [mut shop, mut forum] =
-        ["shop-6", "forum-6"].map(|name| RedisClient::of_key(&node(), &App::named(name).1));
+        ["shop-6", "forum-6"].map(|name| node().redis_as(&App::named(name).1));
     // Nothing says which framework wrote this value, so a read would let the user log in again.
     let value = json!({"_user_id": "u6"}).to_string();
     for (key, value) in [("sess:known-6", &login("u6")), ("unknown-6", &value)] {
-        shop.ask(&["SET", key, value]);
-        assert!(forum.ask(&["GET", key]).starts_with("-NOPERM"));
-        assert_eq!(shop.ask(&["DEL", key]), ":1\r\n");
-        assert_eq!(forum.ask(&["GET", key]), "$-1\r\n");
-        forum.ask(&["SET", key, value]);
-        assert_eq!(forum.ask(&["DEL", key]), ":1\r\n");
-        assert_eq!(forum.ask(&["GET", key]), "$-1\r\n");
-        shop.ask(&["SET", key, value]);
+        shop.call(&["SET", key, value]);
+        assert!(forum.call(&["GET", key]).starts_with("-NOPERM"));
+        assert_eq!(shop.call(&["DEL", key]), ":1\r\n");
+        assert_eq!(forum.call(&["GET", key]), "$-1\r\n");
+        forum.call(&["SET", key, value]);
+        assert_eq!(forum.call(&["DEL", key]), ":1\r\n");
+        assert_eq!(forum.call(&["GET", key]), "$-1\r\n");
+        shop.call(&["SET", key, value]);
         assert_eq!(
-            shop.ask(&["DEL", key]),
+            shop.call(&["DEL", key]),
             ":0\r\n",
             "the late save of {key} was dropped"
         );
@@ -343,7 +344,9 @@ fn ended_login_counts_only_in_its_application() {
 #[test]
 fn stored_login_cannot_change_its_user_over_http() {
     let shop = App::named("shop-7");
-    RedisClient::of_key(&node(), &shop.1).ask(&["SET", "sess:seven", &login("u7")]);
+    node()
+        .redis_as(&shop.1)
+        .call(&["SET", "sess:seven", &login("u7")]);
     let listed = shop.get("/v1/users/u7/sessions").expect(200, "");
     assert_eq!(listed.body["sessions"][0]["audience"], json!(["shop-7"]));
     let path = format!(

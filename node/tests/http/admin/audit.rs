@@ -1,29 +1,28 @@
 //! The audit log over HTTP. Each test has its own node, because the log has the calls of all tests
 //! on a node.
 
-use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, KEY, start_in, wait_until};
+use crate::client::send;
+use crate::node::{HttpNode, KEY, start_in};
 use serde_json::{Value, json};
 use std::io::Write as _;
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
-fn log(node: HttpNode) -> HttpReply {
+fn log(node: HttpNode) -> HttpResponse {
     node.get("/admin/v1/audit?limit=1000").expect(200, "")
 }
 
-fn entries(reply: &HttpReply) -> Vec<Value> {
+fn entries(reply: &HttpResponse) -> Vec<Value> {
     reply.body["entries"].as_array().expect("a list").clone()
 }
 
 /// The entry about the request with this id, as soon as it is there.
 fn entry(node: HttpNode, request_id: &str) -> Value {
-    let mut found = None;
     wait_until(request_id, || {
-        found = entries(&log(node))
+        entries(&log(node))
             .into_iter()
-            .find(|entry| entry["request_id"] == request_id);
-        found.is_some()
-    });
-    found.expect("it was found")
+            .find(|entry| entry["request_id"] == request_id)
+    })
 }
 
 /// Makes a change as an admin. This also writes everything that waits.
@@ -235,7 +234,7 @@ fn audit_log_is_paged_and_limited() {
         change(node, &format!("req-{n}"));
     }
     let page = node.get("/admin/v1/audit?limit=2&after=1").expect(200, "");
-    let indexes = |reply: &HttpReply| {
+    let indexes = |reply: &HttpResponse| {
         entries(reply)
             .iter()
             .filter_map(|entry| entry["index"].as_u64())
@@ -299,6 +298,7 @@ fn audit_log_is_paged_and_limited() {
 #[test]
 fn revocation_of_a_client_that_leaves_is_recorded() {
     let (node, stopper) = start_in("http-audit-leaving");
+    let mut sent = Vec::new();
     for n in 0..20 {
         let (session, id) = (node.start("audit-3"), format!("req-left-{n}"));
         let body = json!({"session_id": session.id}).to_string();
@@ -313,6 +313,9 @@ fn revocation_of_a_client_that_leaves_is_recorded() {
         )
         .expect("sent");
         drop(socket);
+        sent.push((id, session));
+    }
+    for (id, session) in sent {
         let left = entry(node, &id);
         assert!(left["status"] == 499 || left["status"] == 200, "{left}");
         assert_eq!(left["target"], format!("session_id {}", session.id));

@@ -1,14 +1,16 @@
 //! The console: its page, its cookie, and what the cookie stands for.
 
-use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, KEY, node, start_in, wait_until};
+use crate::client::send;
+use crate::node::{HttpNode, KEY, node, start_in};
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 const SESSION: &str = "/console/session";
 /// A browser adds this header to the requests of a page to its own origin.
 const OWN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
-fn sign_in(node: HttpNode, key: &str) -> HttpReply {
+fn sign_in(node: HttpNode, key: &str) -> HttpResponse {
     let bearer = format!("Bearer {key}");
     send(
         node.admin,
@@ -20,7 +22,7 @@ fn sign_in(node: HttpNode, key: &str) -> HttpReply {
 }
 
 /// The cookie that a browser sends after this response.
-fn cookie(signed_in: &HttpReply) -> String {
+fn cookie(signed_in: &HttpResponse) -> String {
     let set = signed_in.header("set-cookie").expect("a cookie");
     assert!(
         set.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"),
@@ -38,7 +40,7 @@ fn ask(
     method: &str,
     target: &str,
     body: Option<&Value>,
-) -> HttpReply {
+) -> HttpResponse {
     let text = body.map(Value::to_string).unwrap_or_default();
     let mut headers = vec![("Cookie", cookie), OWN];
     headers.extend(body.map(|_| ("Content-Type", "application/json")));

@@ -1,7 +1,7 @@
 //! Sessions move in from another store.
 
 use crate::node::{HttpNode, KEY, fresh_dir, node, start_with};
-use crate::redis::{RedisClient, with_redis};
+use crate::redis::with_redis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_node::cli;
@@ -103,12 +103,12 @@ fn command_imports_from_a_redis() {
     let (old, _running) = start_with("import-old", with_redis);
     let (new, dir) = (node(), fresh_dir("import-files"));
     new.api_key("import-3", &["sessions:read"]);
-    let mut redis = RedisClient::of_key(&old, KEY);
+    let mut redis = old.redis_as(KEY);
     let key = |number: usize| format!("sess:import-{number:020}");
     for number in 0..30 {
         let value = express(&format!("imp-3-{number}"), 1);
         assert_eq!(
-            redis.ask(&["SET", &key(number), &value, "EX", "3600"]),
+            redis.call(&["SET", &key(number), &value, "EX", "3600"]),
             "+OK\r\n"
         );
     }

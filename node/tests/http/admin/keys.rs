@@ -1,12 +1,13 @@
 //! The signing keys over HTTP: how operators list, rotate and withdraw them, and what clients
 //! notice.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::feed::Events;
 use crate::node::{HttpNode, node, start_in};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
 
 fn kid_of(jwt: &str) -> String {
     let header = jwt.split('.').next().expect("a header");
@@ -16,7 +17,7 @@ fn kid_of(jwt: &str) -> String {
 }
 
 /// The `kid` and the state of each key.
-fn states(reply: &HttpReply) -> Vec<(String, String)> {
+fn states(reply: &HttpResponse) -> Vec<(String, String)> {
     let keys = reply.body["keys"].as_array().expect("keys").iter();
     keys.map(|key| {
         (
@@ -27,7 +28,7 @@ fn states(reply: &HttpReply) -> Vec<(String, String)> {
     .collect()
 }
 
-fn key_in(reply: &HttpReply, state: &str) -> String {
+fn key_in(reply: &HttpResponse, state: &str) -> String {
     states(reply)
         .into_iter()
         .find(|it| it.1 == state)
@@ -253,7 +254,7 @@ fn jwt_of_an_unknown_key_is_invalid() {
 #[test]
 fn concurrent_rotations_count_once_each() {
     let (node, _stopper) = start_in("http-keys-race");
-    let replies: Vec<HttpReply> = std::thread::scope(|scope| {
+    let replies: Vec<HttpResponse> = std::thread::scope(|scope| {
         let asked: Vec<_> = (0..6)
             .map(|_| {
                 scope.spawn(move || node.post("/admin/v1/keys/rotate", &json!({"force": true})))
@@ -269,7 +270,7 @@ fn concurrent_rotations_count_once_each() {
         done >= 1
             && replies
                 .iter()
-                .all(|reply| reply.status == 200 || reply.code() == "conflict"),
+                .all(|reply| reply.status == 200 || reply.problem() == "conflict"),
         "{replies:?}"
     );
     let listed = node.get("/admin/v1/keys");

@@ -1,9 +1,11 @@
 //! The policy over HTTP. Each test has its own node.
 
-use crate::node::{HttpNode, start_in, wait_until};
+use crate::client::send_once;
+use crate::node::{HttpNode, KEY, start_in};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use test_support::wait_until;
 
 #[test]
 fn status_says_when_few_logins_fit() {
@@ -28,8 +30,12 @@ fn status_says_when_few_logins_fit() {
     });
     node.start("user-11");
     assert_eq!(verdict(), "sessions_full");
-    node.post("/v1/sessions", &json!({"user_id": "user-12"}))
-        .expect(503, "overloaded");
+    let headers = [
+        ("Authorization", &*format!("Bearer {KEY}")),
+        ("Content-Type", "application/json"),
+    ];
+    let body = br#"{"user_id": "user-12"}"#;
+    send_once(node.api, "POST", "/v1/sessions", &headers, body).expect(503, "overloaded");
     node.ask(
         "PATCH",
         "/admin/v1/policy",

@@ -1,14 +1,15 @@
 //! The receipts of confirmed revocations.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::feed::Events;
-use crate::node::{HttpNode, KEY, start_in, wait_until};
+use crate::node::{HttpNode, KEY, start_with_default_timers};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 /// Revokes on the `admin` listener, and waits for the confirmation.
-fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpReply {
+fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpResponse {
     body["confirm"] = json!("everywhere");
     let bearer = format!("Bearer {key}");
     let headers = [
@@ -26,7 +27,7 @@ fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpReply {
 }
 
 /// The node writes a receipt after its response, and a slow disk delays that.
-pub(crate) fn receipt(node: HttpNode, key: &str, revoked: &HttpReply) -> HttpReply {
+pub(crate) fn receipt(node: HttpNode, key: &str, revoked: &HttpResponse) -> HttpResponse {
     let path = format!("/admin/v1/receipts/{}", revoked.text_of("/receipt"));
     wait_until("the receipt is kept", || node.get(&path).status == 200);
     node.ask_as(key, "GET", &path, None)
@@ -41,7 +42,7 @@ fn receipt_of_session(node: HttpNode, id: &str) -> Value {
 
 #[test]
 fn receipt_repeats_the_response() {
-    let (node, _stopper) = start_in("http-receipt");
+    let (node, _stopper) = start_with_default_timers("http-receipt");
     let attributes =
         json!({"device": "MacBook Air", "ip_address": "192.0.2.7", "place": "x".repeat(1_000)});
     let session = node.start_with(&json!({"user_id": "ann", "attributes": attributes}));
@@ -77,7 +78,7 @@ fn receipt_repeats_the_response() {
 
 #[test]
 fn wide_revocations_have_receipts_too() {
-    let (node, _stopper) = start_in("http-receipt-wide");
+    let (node, _stopper) = start_with_default_timers("http-receipt-wide");
     let bound = json!({"name": "blog", "scopes": ["sessions:write", "sessions:revoke"], "own_sessions": true});
     let key = node
         .post("/admin/v1/api-keys", &bound)
@@ -119,12 +120,12 @@ fn wide_revocations_have_receipts_too() {
 
 #[test]
 fn closed_stream_still_leaves_a_receipt() {
-    let (node, _stopper) = start_in("http-receipt-closed");
+    let (node, _stopper) = start_with_default_timers("http-receipt-closed");
     // The confirmation waits for the lease of this verifier.
     let _silent = Events::open(node, "?ack=1&stale=ask", "");
     let session = node.start("ann");
     let body = json!({"user_id": "ann", "confirm": "everywhere"}).to_string();
-    let mut socket = TcpStream::connect(node.admin).expect("the node listens");
+    let mut socket = test_support::connect(node.admin).expect("the node listens");
     let head = format!(
         "POST /v1/sessions/revoke HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {KEY}\r\nAccept: text/event-stream\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",

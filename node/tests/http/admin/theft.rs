@@ -1,8 +1,9 @@
 //! The answer to a theft: what ends, and what is refused before anything ends.
 
-use crate::node::{HttpNode, KEY, start_in, wait_until};
+use crate::node::{HttpNode, KEY, start_in};
 use curfew_crypto::tokens;
 use serde_json::{Value, json};
+use test_support::wait_until;
 
 const REPLACE: &str = "/admin/v1/secrets/replace";
 const NEW_KEY: &str = "the-root-key-from-after-the-theft!!!";

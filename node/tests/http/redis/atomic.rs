@@ -1,21 +1,22 @@
 //! Commands that read and write under a key take effect at once, also when clients compete.
 
 use crate::node::KEY;
-use crate::redis::{RedisClient, bulk, encode, new_key, node};
+use crate::redis::{new_key, node};
 use std::collections::BTreeSet;
+use test_support::redis::{RedisClient, bulk, encode};
 
 const ROUNDS: usize = 30;
 
 fn clients<const N: usize>() -> [RedisClient; N] {
-    [(); N].map(|()| RedisClient::of_key(&node(), KEY))
+    [(); N].map(|()| node().redis_as(KEY))
 }
 
 /// Sends each client its command before any answer is read.
 fn race<const N: usize>(clients: &mut [RedisClient; N], commands: [&[&str]; N]) -> [String; N] {
     for (client, words) in clients.iter_mut().zip(commands) {
-        client.send(&encode(words));
+        client.send_raw(&encode(words));
     }
-    clients.each_mut().map(RedisClient::answer)
+    clients.each_mut().map(RedisClient::read_raw)
 }
 
 #[test]
@@ -23,7 +24,7 @@ fn one_client_gets_the_value_of_getdel() {
     let mut clients = clients();
     for _ in 0..ROUNDS {
         let key = new_key();
-        clients[0].ask(&["SET", &key, "token"]);
+        clients[0].call(&["SET", &key, "token"]);
         let mut answers = race(&mut clients, [&["GETDEL", &key]; 3]);
         answers.sort();
         assert_eq!(answers, ["$-1\r\n", "$-1\r\n", &bulk("token")]);
@@ -39,7 +40,7 @@ fn set_with_get_returns_each_value_once() {
             &mut clients,
             [&["SET", &key, "a", "GET"], &["SET", &key, "b", "GET"]],
         );
-        let last = clients[0].ask(&["GET", &key]);
+        let last = clients[0].call(&["GET", &key]);
         let seen: BTreeSet<_> = answers.into_iter().chain([last]).collect();
         assert_eq!(seen, ["$-1\r\n".to_owned(), bulk("a"), bulk("b")].into());
     }
@@ -51,13 +52,13 @@ fn one_of_two_watching_transactions_runs() {
     for round in 0..ROUNDS {
         let (key, log) = (new_key(), new_key());
         if round % 2 == 0 {
-            clients[0].ask(&["SET", &key, "0"]);
+            clients[0].call(&["SET", &key, "0"]);
         }
         for (client, value) in clients.iter_mut().zip(["a", "b"]) {
-            client.ask(&["WATCH", &key]);
+            client.call(&["WATCH", &key]);
             client.say("MULTI");
-            client.ask(&["SET", &log, value]);
-            client.ask(&["SET", &key, value]);
+            client.call(&["SET", &log, value]);
+            client.call(&["SET", &key, value]);
         }
         let answers = race(&mut clients, [&["EXEC"]; 2]);
         let (ran, stopped) = ("*2\r\n+OK\r\n+OK\r\n", "*-1\r\n");
@@ -67,7 +68,7 @@ fn one_of_two_watching_transactions_runs() {
             "{answers:?}"
         );
         assert_eq!(
-            clients[0].ask(&["MGET", &key, &log]),
+            clients[0].call(&["MGET", &key, &log]),
             format!("*2\r\n{0}{0}", bulk(winner))
         );
     }
@@ -77,40 +78,43 @@ fn one_of_two_watching_transactions_runs() {
 fn watching_transaction_sees_its_own_writes() {
     let [mut client] = clients();
     let (kept, gone, new) = (new_key(), new_key(), new_key());
-    client.ask(&["SET", &kept, "1"]);
-    client.ask(&["SET", &gone, "1"]);
-    client.ask(&["WATCH", &kept]);
+    client.call(&["SET", &kept, "1"]);
+    client.call(&["SET", &gone, "1"]);
+    client.call(&["WATCH", &kept]);
     client.say("MULTI");
     let steps: [(&[&str], &str); 9] = [
         (&["SET", &kept, "2", "NX"], "$-1\r\n"),
-        (&["EXPIRE", &kept, "30"], ":1\r\n"),
-        (&["TTL", &kept], ":30\r\n"),
+        (&["EXPIRE", &kept, "3000"], ":1\r\n"),
+        (&["TTL", &kept], ":3000\r\n"),
         (&["GETDEL", &gone], "$1\r\n1\r\n"),
         (&["EXISTS", &gone], ":0\r\n"),
-        (&["SET", &new, "3", "EX", "20"], "+OK\r\n"),
+        (&["SET", &new, "3", "EX", "2000"], "+OK\r\n"),
         (&["SET", &new, "4", "KEEPTTL", "GET"], "$1\r\n3\r\n"),
         (&["DEL", &gone], ":0\r\n"),
-        (&["TTL", &new], ":20\r\n"),
+        (&["TTL", &new], ":2000\r\n"),
     ];
     for (words, _) in steps {
-        assert_eq!(client.ask(words), "+QUEUED\r\n");
+        assert_eq!(client.call(words), "+QUEUED\r\n");
     }
     assert_eq!(
         client.say("EXEC"),
         format!("*9\r\n{}", steps.map(|(_, answer)| answer).concat())
     );
     assert_eq!(
-        client.ask(&["MGET", &kept, &gone, &new]),
+        client.call(&["MGET", &kept, &gone, &new]),
         "*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n4\r\n"
     );
-    assert_ne!(client.ask(&["TTL", &kept]), ":-1\r\n");
+    assert_ne!(client.call(&["TTL", &kept]), ":-1\r\n");
 }
 
 #[test]
 fn half_closed_client_gets_its_answers() {
     let [mut client] = clients();
     let key = new_key();
-    client.send(&[encode(&["SET", &key, "1"]), encode(&["GETDEL", &key])].concat());
-    client.close_sending_side();
-    assert_eq!([client.answer(), client.answer()], ["+OK\r\n", &bulk("1")]);
+    client.send_raw(&[encode(&["SET", &key, "1"]), encode(&["GETDEL", &key])].concat());
+    client.stop_sending().unwrap();
+    assert_eq!(
+        [client.read_raw(), client.read_raw()],
+        ["+OK\r\n", &bulk("1")]
+    );
 }

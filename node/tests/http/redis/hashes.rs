@@ -1,8 +1,9 @@
 //! Sessions in hashes, in the steps of Spring Session with Jackson.
 
 use super::stored::{NIL, OK, Shop, node};
-use crate::redis::{bulk, new_key};
+use crate::redis::new_key;
 use curfew_platform::clock::Clock;
+use test_support::redis::bulk;
 
 const IDLE_MS: u64 = 1_800_000;
 const USER_FIELD: &str = "sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
@@ -99,10 +100,10 @@ fn page_views_of_spring_write_nothing() {
     assert_eq!(stored(&mut shop), before);
     // Spring would end the session early if it saw the stored time.
     let asked_ms = now_ms();
-    let shown = shop.redis.ask(&["HGET", &key, "lastAccessedTime"]);
+    let shown = shop.redis.call(&["HGET", &key, "lastAccessedTime"]);
     let shown_ms: u64 = shown.lines().nth(1).unwrap().parse().unwrap();
     assert!(
-        shown_ms.abs_diff(asked_ms) < 4_000,
+        asked_ms - 4_000 < shown_ms && shown_ms < now_ms() + 4_000,
         "{shown_ms} at {asked_ms}"
     );
 }

@@ -1,26 +1,27 @@
-//! Applications that keep their sessions in Redis speak to a real node. The client below knows only
-//! enough of the protocol to find the end of an answer, so the tests compare the bytes.
+//! Applications that keep their sessions in Redis talk to a real node. The tests compare the bytes
+//! of the replies.
 
 mod atomic;
-mod compared;
+
 mod hashes;
 mod plain;
 mod refused;
 mod scripts;
 mod stored;
 
-use crate::node::{HttpNode, KEY, Stopper, start_shared, start_with, wait_until};
+use crate::node::{HttpNode, KEY, Stopper, start_shared, start_with};
 use curfew_server::config::{Config, Listen};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::fs::{self, Permissions};
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{Read as _, Write as _};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use test_support::redis::{RedisClient, bulk, encode};
+use test_support::wait_until;
 
 pub(crate) fn with_redis(config: &mut Config) {
     config.redis.listen = Some(Listen::loopback(0));
@@ -43,90 +44,9 @@ pub(crate) fn new_key() -> String {
     format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}")
 }
 
-pub(crate) struct RedisClient(BufReader<TcpStream>);
-
-impl RedisClient {
-    pub(crate) fn connect(node: &HttpNode) -> Self {
-        Self::at(address(node))
-    }
-
-    pub(crate) fn at(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).unwrap();
-        stream
-            .set_read_timeout(Some(Duration::from_secs(20)))
-            .unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self(BufReader::new(stream))
-    }
-
-    /// A client with the root key.
-    fn new() -> Self {
-        Self::of_key(&node(), KEY)
-    }
-
-    pub(crate) fn of_key(node: &HttpNode, key: &str) -> Self {
-        let mut client = Self::connect(node);
-        assert_eq!(client.ask(&["AUTH", key]), "+OK\r\n");
-        client
-    }
-
-    pub(crate) fn close_sending_side(&mut self) {
-        self.0
-            .get_ref()
-            .shutdown(std::net::Shutdown::Write)
-            .unwrap();
-    }
-
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.0.get_mut().write_all(bytes).unwrap();
-    }
-
-    /// Sends a command, and returns its answer as it came.
-    pub(crate) fn ask(&mut self, words: &[&str]) -> String {
-        self.send(&encode(words));
-        self.answer()
-    }
-
-    /// Sends a command without spaces in its words.
-    pub(crate) fn say(&mut self, command: &str) -> String {
-        self.ask(&command.split(' ').collect::<Vec<_>>())
-    }
-
-    pub(crate) fn answer(&mut self) -> String {
-        let mut text = String::new();
-        self.0.read_line(&mut text).unwrap();
-        let length = text[text.len().min(1)..].trim_end().parse();
-        let parts = match (text.chars().next(), length) {
-            (Some('$'), Ok(length @ 0_usize..)) => {
-                let mut bytes = vec![0; length + 2];
-                self.0.read_exact(&mut bytes).unwrap();
-                text.push_str(std::str::from_utf8(&bytes).unwrap());
-                0
-            }
-            (Some('*'), Ok(length)) => length,
-            (Some('%'), Ok(length)) => 2 * length,
-            _ => 0,
-        };
-        (0..parts).for_each(|_| text.push_str(&self.answer()));
-        text
-    }
-
-    /// Whether the node has closed the connection.
-    fn is_closed(&mut self) -> bool {
-        matches!(self.0.read(&mut [0]), Ok(0) | Err(_))
-    }
-}
-
-pub(crate) fn encode(words: &[&str]) -> Vec<u8> {
-    let mut sent = format!("*{}\r\n", words.len());
-    for word in words {
-        sent.push_str(&format!("${}\r\n{word}\r\n", word.len()));
-    }
-    sent.into_bytes()
-}
-
-pub(crate) fn bulk(text: &str) -> String {
-    format!("${}\r\n{text}\r\n", text.len())
+/// A client with the root key.
+fn root_client() -> RedisClient {
+    node().redis_as(KEY)
 }
 
 #[test]
@@ -136,7 +56,7 @@ fn clients_of_all_frameworks_can_connect() {
         "\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n",
     ];
     // node-redis, ioredis, redis-py and go-redis send these in one packet.
-    let mut client = RedisClient::connect(&node());
+    let mut client = node().anonymous_redis();
     let packet = [
         encode(&["HELLO", "3", "AUTH", "default", KEY]),
         encode(&["CLIENT", "SETINFO", "LIB-NAME", "node-redis"]),
@@ -149,35 +69,38 @@ fn clients_of_all_frameworks_can_connect() {
         ]),
         encode(&["SELECT", "0"]),
     ];
-    client.send(&packet.concat());
-    let hello = client.answer();
+    client.send_raw(&packet.concat());
+    let hello = client.read_raw();
     assert!(
         hello.starts_with(hello_in_3[0]) && hello.ends_with(hello_in_3[1]),
         "{hello}"
     );
-    assert_eq!([client.answer(), client.answer()], ["+OK\r\n", "+OK\r\n"]);
-    assert!(client.answer().starts_with("-ERR unknown subcommand"));
-    assert_eq!(client.answer(), "+OK\r\n");
-    assert_eq!(client.ask(&["GET", &new_key()]), "_\r\n");
+    assert_eq!(
+        [client.read_raw(), client.read_raw()],
+        ["+OK\r\n", "+OK\r\n"]
+    );
+    assert!(client.read_raw().starts_with("-ERR unknown subcommand"));
+    assert_eq!(client.read_raw(), "+OK\r\n");
+    assert_eq!(client.call(&["GET", &new_key()]), "_\r\n");
 
     // PHP, Ruby and gorilla; ioredis asks for `INFO` before it is ready.
-    let mut client = RedisClient::connect(&node());
-    assert_eq!(client.ask(&["auth", "default", KEY]), "+OK\r\n");
-    assert_eq!(client.ask(&["AUTH", "", KEY]), "+OK\r\n");
+    let mut client = node().anonymous_redis();
+    assert_eq!(client.call(&["auth", "default", KEY]), "+OK\r\n");
+    assert_eq!(client.call(&["AUTH", "", KEY]), "+OK\r\n");
     assert_eq!(client.say("SELECT 3"), "+OK\r\n");
     assert_eq!(client.say("PING"), "+PONG\r\n");
     let info = client.say("INFO");
     assert!(info.contains("\r\nredis_version:7.2.0\r\n") && info.contains("\r\nloading:0\r\n"));
     assert!(client.say("HELLO 2").starts_with("*14\r\n"));
-    assert_eq!(client.ask(&["GET", &new_key()]), "$-1\r\n");
+    assert_eq!(client.call(&["GET", &new_key()]), "$-1\r\n");
     assert_eq!(client.say("QUIT"), "+OK\r\n");
-    assert!(client.is_closed());
+    assert_eq!(client.read_to_end(), "");
 }
 
 /// Each line is a command, and the answer of Redis without its line break. `K` stands for a key.
 #[test]
 fn answers_are_those_of_redis() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let (key, other) = (new_key(), new_key());
     for (command, answer) in [
         ("GET K", "$-1"),
@@ -256,7 +179,7 @@ fn answers_are_those_of_redis() {
                 word => word,
             })
             .collect();
-        let got = client.ask(&words);
+        let got = client.call(&words);
         let seconds = |text: &str| text.trim_end().strip_prefix(':')?.parse::<i64>().ok();
         if let (true, Some(asked), Some(left)) =
             (command.starts_with("TTL "), seconds(answer), seconds(&got))
@@ -271,16 +194,16 @@ fn answers_are_those_of_redis() {
 
 #[test]
 fn sessions_are_listed_by_pattern() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let prefix = new_key();
     let keys: Vec<_> = (0..25).map(|n| format!("{prefix}:{n:02}")).collect();
     for key in &keys {
-        assert_eq!(client.ask(&["SET", key, "v"]), "+OK\r\n");
+        assert_eq!(client.call(&["SET", key, "v"]), "+OK\r\n");
     }
     let pattern = format!("{prefix}:*");
     let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
     loop {
-        let page = client.ask(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "10"]);
+        let page = client.call(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "10"]);
         let lines: Vec<_> = page.lines().collect();
         cursor = lines[2].to_owned();
         found.extend(
@@ -296,16 +219,16 @@ fn sessions_are_listed_by_pattern() {
     }
     found.sort();
     assert_eq!(found, keys);
-    assert!(client.ask(&["KEYS", &pattern]).starts_with("*25\r\n"));
+    assert!(client.call(&["KEYS", &pattern]).starts_with("*25\r\n"));
     let mut words = vec!["DEL"];
     words.extend(keys.iter().map(String::as_str));
-    assert_eq!(client.ask(&words), ":25\r\n");
-    assert_eq!(client.ask(&["KEYS", &pattern]), "*0\r\n");
+    assert_eq!(client.call(&words), ":25\r\n");
+    assert_eq!(client.call(&["KEYS", &pattern]), "*0\r\n");
 }
 
 #[test]
 fn pipeline_may_be_split_anywhere() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let key = new_key();
     let packet = [
         encode(&["SET", &key, "a\r\nb", "EX", "100"]),
@@ -315,9 +238,9 @@ fn pipeline_may_be_split_anywhere() {
     ]
     .concat();
     for at in 0..packet.len() {
-        client.send(&packet[..at]);
-        client.send(&packet[at..]);
-        let answers = [(); 4].map(|()| client.answer());
+        client.send_raw(&packet[..at]);
+        client.send_raw(&packet[at..]);
+        let answers = [(); 4].map(|()| client.read_raw());
         assert_eq!(
             answers,
             ["+OK\r\n", "$4\r\na\r\nb\r\n", "+PONG\r\n", ":1\r\n"]
@@ -327,7 +250,7 @@ fn pipeline_may_be_split_anywhere() {
 
 #[test]
 fn commands_of_a_packet_keep_their_order() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let keys: Vec<_> = (0..300).map(|_| new_key()).collect();
     let (mut packet, mut expected) = (Vec::new(), String::new());
     for (number, key) in keys.iter().enumerate() {
@@ -343,15 +266,15 @@ fn commands_of_a_packet_keep_their_order() {
     let reads = keys.iter().map(|key| encode(&["GET", key]));
     packet.extend(reads.flatten());
     expected.extend((0..300).map(|number| bulk(&number.to_string())));
-    client.send(&packet);
-    let answers: String = (0..900).map(|_| client.answer()).collect();
+    client.send_raw(&packet);
+    let answers: String = (0..900).map(|_| client.read_raw()).collect();
     assert_eq!(answers, expected);
 }
 
 #[test]
 fn wrong_password_is_reported_once() {
-    let mut client = RedisClient::connect(&node());
-    client.send(
+    let mut client = node().anonymous_redis();
+    client.send_raw(
         &[
             encode(&["PING"]),
             encode(&["AUTH", "wrong-wrong-wrong-wrong-wrong-wrong"]),
@@ -363,23 +286,23 @@ fn wrong_password_is_reported_once() {
         .concat(),
     );
     let no_auth = "-NOAUTH Authentication required.\r\n";
-    assert_eq!(client.answer(), no_auth);
-    assert!(client.answer().starts_with("-WRONGPASS "));
-    assert_eq!([(); 3].map(|()| client.answer()), [no_auth; 3]);
+    assert_eq!(client.read_raw(), no_auth);
+    assert!(client.read_raw().starts_with("-WRONGPASS "));
+    assert_eq!([(); 3].map(|()| client.read_raw()), [no_auth; 3]);
     assert!(
         client
-            .answer()
+            .read_raw()
             .starts_with("-WRONGPASS the user name must be")
     );
-    assert_eq!(client.ask(&["AUTH", "root", KEY]), "+OK\r\n");
+    assert_eq!(client.call(&["AUTH", "root", KEY]), "+OK\r\n");
     assert_eq!(client.say("PING"), "+PONG\r\n");
 }
 
 #[test]
 fn revoked_api_key_ends_at_once() {
     let key = node().api_key("redis-revoked", &["sessions:read"]);
-    let mut client = RedisClient::of_key(&node(), &key.key);
-    assert_eq!(client.ask(&["GET", &new_key()]), "$-1\r\n");
+    let mut client = node().redis_as(&key.key);
+    assert_eq!(client.call(&["GET", &new_key()]), "$-1\r\n");
     node().ask("DELETE", &key.path(), None).expect(200, "");
     assert_eq!(client.say("PING"), "-NOAUTH Authentication required.\r\n");
 }
@@ -387,9 +310,9 @@ fn revoked_api_key_ends_at_once() {
 #[test]
 fn commands_need_their_scope() {
     let key = node().api_key("redis-reader", &["sessions:read"]);
-    let mut client = RedisClient::of_key(&node(), &key.key);
+    let mut client = node().redis_as(&key.key);
     let session = new_key();
-    assert_eq!(client.ask(&["GET", &session]), "$-1\r\n");
+    assert_eq!(client.call(&["GET", &session]), "$-1\r\n");
     for (words, scope) in [
         (vec!["SET", &session, "v"], "sessions:write"),
         (vec!["EXPIRE", &session, "9"], "sessions:write"),
@@ -398,7 +321,7 @@ fn commands_need_their_scope() {
         (vec!["FLUSHDB"], "sessions:revoke"),
     ] {
         let refused = format!("-NOPERM this API key lacks the scope {scope}");
-        assert!(client.ask(&words).starts_with(&refused), "{words:?}");
+        assert!(client.call(&words).starts_with(&refused), "{words:?}");
     }
     let audited = || {
         let log = node().get("/admin/v1/audit").text;
@@ -409,21 +332,21 @@ fn commands_need_their_scope() {
 
 #[test]
 fn too_large_value_leaves_the_connection_usable() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let key = new_key();
     let largest = "x".repeat(65_536);
-    assert_eq!(client.ask(&["SET", &key, &largest]), "+OK\r\n");
-    assert_eq!(client.ask(&["GET", &key]), bulk(&largest));
-    let refused = client.ask(&["SET", &key, &(largest.clone() + "x")]);
+    assert_eq!(client.call(&["SET", &key, &largest]), "+OK\r\n");
+    assert_eq!(client.call(&["GET", &key]), bulk(&largest));
+    let refused = client.call(&["SET", &key, &(largest.clone() + "x")]);
     for part in ["-ERR", "65537", "65536", "session_data_max_bytes"] {
         assert!(refused.contains(part), "{refused}");
     }
-    assert_eq!(client.ask(&["STRLEN", &key]), ":65536\r\n");
+    assert_eq!(client.call(&["STRLEN", &key]), ":65536\r\n");
 }
 
 #[test]
 fn transaction_runs_in_order() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let key = new_key();
     let at = "32503680000000";
     for (words, answer) in [
@@ -448,35 +371,35 @@ fn transaction_runs_in_order() {
         ),
         (vec!["EXISTS", &key], ":1"),
     ] {
-        assert_eq!(client.ask(&words), format!("{answer}\r\n"), "{words:?}");
+        assert_eq!(client.call(&words), format!("{answer}\r\n"), "{words:?}");
     }
 }
 
 #[test]
 fn changed_session_stops_the_transaction() {
-    let (mut client, mut other) = (RedisClient::new(), RedisClient::new());
+    let (mut client, mut other) = (root_client(), root_client());
     let key = new_key();
     let transact = |client: &mut RedisClient, value: &str| {
         assert_eq!(client.say("MULTI"), "+OK\r\n");
-        assert_eq!(client.ask(&["SETEX", &key, "100", value]), "+QUEUED\r\n");
+        assert_eq!(client.call(&["SETEX", &key, "100", value]), "+QUEUED\r\n");
         client.say("EXEC")
     };
-    let watch = |client: &mut RedisClient| assert_eq!(client.ask(&["WATCH", &key]), "+OK\r\n");
+    let watch = |client: &mut RedisClient| assert_eq!(client.call(&["WATCH", &key]), "+OK\r\n");
 
     watch(&mut client);
     assert_eq!(transact(&mut client, "first"), "*1\r\n+OK\r\n");
     watch(&mut client);
-    assert_eq!(other.ask(&["SET", &key, "second"]), "+OK\r\n");
+    assert_eq!(other.call(&["SET", &key, "second"]), "+OK\r\n");
     assert_eq!(transact(&mut client, "third"), "*-1\r\n");
-    assert_eq!(client.ask(&["GET", &key]), bulk("second"));
+    assert_eq!(client.call(&["GET", &key]), bulk("second"));
 
     watch(&mut client);
-    assert_eq!(other.ask(&["DEL", &key]), ":1\r\n");
+    assert_eq!(other.call(&["DEL", &key]), ":1\r\n");
     assert_eq!(client.say("UNWATCH"), "+OK\r\n");
     assert_eq!(transact(&mut client, "fourth"), "*1\r\n+OK\r\n");
 
     watch(&mut client);
-    assert_eq!(other.ask(&["SET", &key, "fifth"]), "+OK\r\n");
+    assert_eq!(other.call(&["SET", &key, "fifth"]), "+OK\r\n");
     assert_eq!(client.say("MULTI"), "+OK\r\n");
     assert_eq!(client.say("UNWATCH"), "+QUEUED\r\n");
     assert_eq!(client.say("EXEC"), "*-1\r\n");
@@ -485,16 +408,16 @@ fn changed_session_stops_the_transaction() {
 /// If `XX` fails, actix-session saves what it has under a new key. So the login would be back.
 #[test]
 fn late_change_counts_as_stored() {
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     let (key, login) = (
         new_key(),
         r#"{"cookie":{},"passport":{"user":"late-change"}}"#,
     );
-    assert_eq!(client.ask(&["SET", &key, login]), "+OK\r\n");
-    assert_eq!(client.ask(&["DEL", &key]), ":1\r\n");
-    assert_eq!(client.ask(&["SET", &key, login, "XX"]), "+OK\r\n");
-    assert_eq!(client.ask(&["GET", &key]), "$-1\r\n");
-    assert_eq!(client.ask(&["SET", &key, "a visitor", "XX"]), "$-1\r\n");
+    assert_eq!(client.call(&["SET", &key, login]), "+OK\r\n");
+    assert_eq!(client.call(&["DEL", &key]), ":1\r\n");
+    assert_eq!(client.call(&["SET", &key, login, "XX"]), "+OK\r\n");
+    assert_eq!(client.call(&["GET", &key]), "$-1\r\n");
+    assert_eq!(client.call(&["SET", &key, "a visitor", "XX"]), "$-1\r\n");
 }
 
 #[test]
@@ -502,10 +425,10 @@ fn lock_is_released_by_its_owner_only() {
     let script = r#"if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end"#;
     let hash = "b70c2384248f88e6b75b9f89241a180f856ad852";
     let lock = new_key() + "_LOCK";
-    let mut client = RedisClient::new();
+    let mut client = root_client();
     for (words, answer) in [
-        (vec!["SET", &lock, "mine", "NX", "EX", "30"], "+OK"),
-        (vec!["SET", &lock, "yours", "NX", "EX", "30"], "$-1"),
+        (vec!["SET", &lock, "mine", "NX", "EX", "600"], "+OK"),
+        (vec!["SET", &lock, "yours", "NX", "EX", "600"], "$-1"),
         (vec!["EVALSHA", hash, "1", &lock, "yours"], ":0"),
         (vec!["EVAL", script, "1", &lock, "mine"], ":1"),
         (
@@ -513,28 +436,27 @@ fn lock_is_released_by_its_owner_only() {
             "-NOSCRIPT No matching script. Please use EVAL.",
         ),
     ] {
-        assert_eq!(client.ask(&words), format!("{answer}\r\n"), "{words:?}");
+        assert_eq!(client.call(&words), format!("{answer}\r\n"), "{words:?}");
     }
     assert!(
         client
-            .ask(&["EVAL", "return 1", "0"])
+            .call(&["EVAL", "return 1", "0"])
             .starts_with("-ERR this script")
     );
 }
 
 #[test]
 fn browser_gets_an_http_answer() {
-    let mut client = RedisClient::connect(&node());
-    client.send(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    let mut answer = String::new();
-    client.0.read_to_string(&mut answer).unwrap();
+    let mut client = node().anonymous_redis();
+    client.send_raw(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let answer = client.read_to_end();
     assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("speaks the Redis protocol"));
 }
 
 #[test]
 fn page_has_every_command() {
     let page = include_str!("../../../../docs/reference/redis.md");
-    let listed = RedisClient::new().say("COMMAND LIST").to_uppercase();
+    let listed = root_client().say("COMMAND LIST").to_uppercase();
     let names: Vec<_> = listed.lines().skip(2).step_by(2).collect();
     assert!(names.len() > 30);
     for name in names {
@@ -560,7 +482,7 @@ fn certificate_makes_clients_use_tls() {
         config.redis.private_key_file = Some(path("redis.key"));
     });
 
-    let plain = RedisClient::connect(&node).ask(&["AUTH", KEY]);
+    let plain = node.anonymous_redis().call(&["AUTH", KEY]);
     assert!(plain.starts_with("-ERR this port speaks TLS") && plain.contains("rediss://"));
 
     let mut roots = RootCertStore::empty();
@@ -573,7 +495,7 @@ fn certificate_makes_clients_use_tls() {
         .with_no_client_auth();
     let name = ServerName::from(address(&node).ip());
     let session = ClientConnection::new(Arc::new(config), name).unwrap();
-    let mut stream = StreamOwned::new(session, TcpStream::connect(address(&node)).unwrap());
+    let mut stream = StreamOwned::new(session, test_support::connect(address(&node)).unwrap());
     stream.write_all(&encode(&["AUTH", KEY])).unwrap();
     stream.write_all(&encode(&["PING"])).unwrap();
     let mut answers = [0; 12];
@@ -584,7 +506,7 @@ fn certificate_makes_clients_use_tls() {
 #[test]
 fn stopping_node_closes_idle_connections() {
     let (node, stopper): (HttpNode, Stopper) = start_with("redis-stop", with_redis);
-    let mut idle = RedisClient::of_key(&node, KEY);
+    let mut idle = node.redis_as(KEY);
     stopper.stop().unwrap();
-    assert!(idle.is_closed());
+    assert_eq!(idle.read_to_end(), "");
 }

@@ -2,11 +2,11 @@
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::node::KEY;
-use crate::redis::{RedisClient, bulk};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use std::thread;
+use test_support::redis::bulk;
 
 fn plain(patterns: &[&str]) -> Value {
     json!({"plain": {"patterns": patterns}})
@@ -27,7 +27,7 @@ fn no_revocation_ends_a_plain_value() {
     shop.set_fields(&json!({"user": ["userId"], "plain": keys}));
     let (account, value) = ("acc:link:0123456789abcdefghij", r#"{"userId":"u1"}"#);
     for key in [account, "acc:session:1", "other:acc:1"] {
-        assert_eq!(shop.redis.ask(&["SET", key, value]), OK);
+        assert_eq!(shop.redis.call(&["SET", key, value]), OK);
     }
     let token = json!({"session_token": account});
     node()
@@ -70,14 +70,14 @@ fn operator_flushes_plain_values_too() {
     node()
         .post("/admin/v1/applications/flushed/fields", &plain(&["p:*"]))
         .expect(200, "");
-    let mut redis = RedisClient::of_key(&node(), &key);
+    let mut redis = node().redis_as(&key);
     let commands = ["SET p:0 x", "SELECT 1", "SET p:1 x", "FLUSHDB"];
     assert_eq!(commands.map(|it| redis.say(it)), [OK; 4]);
     assert_eq!(
         redis.say("MGET p:0 p:1"),
         format!("*2\r\n{}{NIL}", bulk("x"))
     );
-    assert_eq!(RedisClient::of_key(&node(), KEY).say("GET p:0"), NIL);
+    assert_eq!(node().redis_as(KEY).say("GET p:0"), NIL);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn quota_refuses_growth_only() {
 fn counter_loses_no_count() {
     let mut shop = Shop::with_plain("counter", &["n"]);
     let count = || {
-        let mut redis = RedisClient::of_key(&node(), &shop.key);
+        let mut redis = node().redis_as(&shop.key);
         (0..25).map(|_| redis.say("INCR n")).collect::<Vec<_>>()
     };
     let mut answers: Vec<_> = thread::scope(|scope| {
@@ -127,10 +127,7 @@ fn watch_sees_a_plain_write() {
         ("INCR w", "+QUEUED"),
     ]);
     shop.expect(&[("EXEC", "*2\r\n:1\r\n:2\r\n"), ("WATCH w", OK)]);
-    assert_eq!(
-        RedisClient::of_key(&node(), &shop.key).say("INCR w"),
-        ":3\r\n"
-    );
+    assert_eq!(node().redis_as(&shop.key).say("INCR w"), ":3\r\n");
     shop.expect(&[
         ("MULTI", OK),
         ("DEL w", "+QUEUED"),
@@ -145,7 +142,7 @@ fn new_patterns_move_what_is_stored() {
     shop.set_fields(&json!({"user": ["uid"]}));
     let (ann, bob) = (r#"{"uid":"ann"}"#, r#"{"uid":"bob"}"#);
     for (key, value) in [("m:ann", ann), ("m:bob", bob), ("m:none", "{}")] {
-        assert_eq!(shop.redis.ask(&["SET", key, value]), OK);
+        assert_eq!(shop.redis.call(&["SET", key, value]), OK);
     }
     assert_eq!(shop.findings("values_will_end").len(), 1);
     shop.revoke("bob");
@@ -172,7 +169,7 @@ fn new_patterns_move_what_is_stored() {
     ]);
 
     // A late save under a plain key must not become a login again.
-    assert_eq!(shop.redis.ask(&["SET", "m:bob", bob]), OK);
+    assert_eq!(shop.redis.call(&["SET", "m:bob", bob]), OK);
     shop.set_fields(&plain(&[]));
     shop.expect(&[
         ("GET m:ann", &bulk(ann)),

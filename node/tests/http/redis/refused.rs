@@ -143,7 +143,7 @@ fn info_has_the_figures_of_a_monitor() {
 fn encrypted_login_returns_not_in_silence() {
     let (mut shop, key) = (Shop::new("encrypted"), new_key());
     let (save, delete) = (format!("SET {key} Zm9vYmFy EX 600"), format!("DEL {key}"));
-    let lock = [("SET a.lock Zm9v NX EX 5", OK), ("DEL a.lock", ":1")];
+    let lock = [("SET a.lock Zm9v NX EX 200", OK), ("DEL a.lock", ":1")];
     shop.expect(&[lock, lock].concat());
     shop.expect(&[(&save, OK)]);
     assert_eq!(shop.findings("login_returned"), [""; 0]);
@@ -231,7 +231,7 @@ fn logout_by_a_save_is_audited() {
         shop.explain(&key)["session_id"].as_str().unwrap()
     );
     shop.expect(&[(&format!(r#"SET {key} {{"cart":1}} EX 600"#), OK)]);
-    crate::node::wait_until("the audit log has the logout", || {
+    test_support::wait_until("the audit log has the logout", || {
         node()
             .get("/admin/v1/audit?limit=1000")
             .text

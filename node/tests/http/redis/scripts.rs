@@ -6,15 +6,15 @@ use super::stored::{NIL, OK, Shop};
 fn redislock_0_9_has_one_holder() {
     Shop::with_plain("redislock-9", &["?"]).expect(&[
         (
-            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l ann1 3 90000",
+            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l ann1 3 900000",
             OK,
         ),
         (
-            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l bob1 3 90000",
+            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l bob1 3 900000",
             NIL,
         ),
         (
-            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l ann2 3 90000",
+            "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l ann2 3 900000",
             OK,
         ),
         (
@@ -46,16 +46,16 @@ fn redislock_0_9_has_one_holder() {
 fn redislock_0_10_takes_all_keys_or_none() {
     Shop::with_plain("redislock-10", &["?"]).expect(&[
         (
-            "EVALSHA eb0c00d98f6f33b4262419a509002884540f30be 1 a ann 3 90000",
+            "EVALSHA eb0c00d98f6f33b4262419a509002884540f30be 1 a ann 3 900000",
             OK,
         ),
         (
-            "EVALSHA eb0c00d98f6f33b4262419a509002884540f30be 2 a b bob 3 90000",
+            "EVALSHA eb0c00d98f6f33b4262419a509002884540f30be 2 a b bob 3 900000",
             NIL,
         ),
         ("EXISTS b", ":0"),
         (
-            "EVALSHA 5a22d7e8431313862816d4416b5e46dd70fc340d 1 a bob 90000",
+            "EVALSHA 5a22d7e8431313862816d4416b5e46dd70fc340d 1 a bob 900000",
             NIL,
         ),
         (
@@ -89,15 +89,15 @@ fn redsync_tells_a_lost_lock() {
             ":-1",
         ),
         (
-            "EVALSHA d75bb8b5bd13532ddedd17762e772346e39b321e 1 l ann 90000",
+            "EVALSHA d75bb8b5bd13532ddedd17762e772346e39b321e 1 l ann 900000",
             ":0",
         ),
         (
-            "EVALSHA b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79 1 l ann 90000",
+            "EVALSHA b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79 1 l ann 900000",
             ":1",
         ),
         (
-            "EVALSHA b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79 1 l bob 90000",
+            "EVALSHA b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79 1 l bob 900000",
             ":0",
         ),
         (
@@ -140,15 +140,15 @@ fn redis_py_extends_its_lock() {
 fn redlock_counts_its_keys() {
     Shop::with_plain("redlock", &["?"]).expect(&[
         (
-            "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b ann 90000",
+            "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b ann 900000",
             ":2",
         ),
         (
-            "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 1 b ann 90000",
+            "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 1 b ann 900000",
             ":0",
         ),
         (
-            "EVALSHA aed6f382e410db8ba7926d4e5e9aab410bf2a78a 2 a b ann 90000",
+            "EVALSHA aed6f382e410db8ba7926d4e5e9aab410bf2a78a 2 a b ann 900000",
             ":2",
         ),
         (
@@ -175,7 +175,7 @@ fn window_begins_with_its_first_count() {
             ":5",
         ),
         (
-            "EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 c 3 799 10 799",
+            "EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 c 3 7999 10 7999",
             "*2\r\n:3\r\n:79",
         ),
         (
@@ -183,7 +183,7 @@ fn window_begins_with_its_first_count() {
             "*2\r\n$-1\r\n:-2",
         ),
         (
-            "EVALSHA 895b92e1712734e1b464999be23953485475357b 1 d 699000",
+            "EVALSHA 895b92e1712734e1b464999be23953485475357b 1 d 6999000",
             "*2\r\n:1\r\n:69",
         ),
         (

@@ -1,11 +1,13 @@
 //! What Curfew sees in stored sessions, what it says when it sees too little, and where it is not Redis.
 
-use crate::node::{HttpNode, start_shared, wait_until};
-use crate::redis::{RedisClient, bulk, new_key, with_redis};
+use crate::node::{HttpNode, start_shared};
+use crate::redis::{new_key, with_redis};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
+use test_support::redis::{RedisClient, bulk};
+use test_support::wait_until;
 
 pub(super) const OK: &str = "+OK\r\n";
 pub(super) const NIL: &str = "$-1\r\n";
@@ -27,7 +29,7 @@ impl Shop {
     pub(super) fn new(name: &'static str) -> Self {
         let added = node().post("/admin/v1/applications", &json!({"name": name}));
         let key = added.expect(201, "").text_of("/key");
-        let redis = RedisClient::of_key(&node(), &key);
+        let redis = node().redis_as(&key);
         Self { name, key, redis }
     }
 
@@ -36,7 +38,7 @@ impl Shop {
         let key = new_key();
         assert_eq!(
             self.redis
-                .ask(&["SET", &key, &express(members), "EX", "3600"]),
+                .call(&["SET", &key, &express(members), "EX", "3600"]),
             OK
         );
         key
@@ -110,7 +112,7 @@ impl Shop {
 
     pub(super) fn number(&mut self, words: &[&str]) -> i64 {
         self.redis
-            .ask(words)
+            .call(words)
             .trim_matches([':', '\r', '\n'])
             .parse()
             .unwrap()
@@ -189,11 +191,11 @@ fn unseen_users_are_reported_proposed_and_found() {
 fn unreadable_save_hides_no_login() {
     let mut shop = Shop::new("unreadable");
     let key = shop.store(&login("ann"));
-    assert_eq!(shop.redis.ask(&["SET", &key, "{\"cookie\":"]), OK);
+    assert_eq!(shop.redis.call(&["SET", &key, "{\"cookie\":"]), OK);
     assert!(shop.warns("cannot read the values of 1 session"));
     assert_eq!(shop.revoke("ann")["revoked"], 1);
-    assert_eq!(shop.redis.ask(&["SET", &key, "{\"cookie\":"]), OK);
-    assert_eq!(shop.redis.ask(&["GET", &key]), NIL);
+    assert_eq!(shop.redis.call(&["SET", &key, "{\"cookie\":"]), OK);
+    assert_eq!(shop.redis.call(&["GET", &key]), NIL);
     assert_eq!(shop.explain(&key)["dropped_writes"], 1);
     let metrics = node().get("/metrics").text;
     assert!(metrics.contains("curfew_late_writes_dropped_total{application=\"unreadable\"} 1"));
@@ -213,8 +215,8 @@ fn cleared_field_gives_the_login_back() {
 fn php_stores_again_after_its_own_delete() {
     let (mut shop, key) = (Shop::new("php-cache"), new_key());
     for value in ["page|i:1;", "page|i:2;"] {
-        shop.redis.ask(&["SET", &key, value]);
-        assert_eq!(shop.redis.ask(&["GET", &key]), bulk(value));
+        shop.redis.call(&["SET", &key, value]);
+        assert_eq!(shop.redis.call(&["GET", &key]), bulk(value));
         assert_eq!(shop.number(&["DEL", &key]), 1);
     }
 }
@@ -229,7 +231,7 @@ fn flush_ends_only_its_own_database() {
     shop.redis.say("SELECT 1");
     let session = shop.store(&json!({"cart": 2}));
     shop.redis
-        .ask(&["SET", &moved, &express(&json!({"cart": 1})), "EX", "3600"]);
+        .call(&["SET", &moved, &express(&json!({"cart": 1})), "EX", "3600"]);
     assert!(shop.warns("databases [0, 1]"));
     assert_eq!(shop.number(&["DBSIZE"]), 3);
     shop.redis.say("SELECT 0");
@@ -269,11 +271,11 @@ fn renamed_login_keeps_its_user() {
     let mut shop = Shop::new("rename");
     let (value, old, new) = (express(&login("ann")), shop.store(&login("ann")), new_key());
     for (from, to) in [(&old, &new), (&new, &old), (&old, &new)] {
-        assert_eq!(shop.redis.ask(&["RENAME", from, to]), OK);
-        assert_eq!(shop.redis.ask(&["GET", to]), bulk(&value));
+        assert_eq!(shop.redis.call(&["RENAME", from, to]), OK);
+        assert_eq!(shop.redis.call(&["GET", to]), bulk(&value));
     }
     assert_eq!(shop.revoke("ann")["revoked"], 1);
-    shop.redis.ask(&["SET", &old, &value]);
+    shop.redis.call(&["SET", &old, &value]);
     assert_eq!(shop.number(&["EXISTS", &old, &new]), 0);
 }
 
@@ -283,7 +285,7 @@ fn renewal_that_answers_one_keeps_the_session() {
     for round in 0..100 {
         let key = new_key();
         shop.redis
-            .ask(&["SET", &key, "value", "PX", &(round % 8 + 1).to_string()]);
+            .call(&["SET", &key, "value", "PX", &(round % 8 + 1).to_string()]);
         let renewed = shop.number(&["EXPIRE", &key, "600"]);
         assert_eq!(shop.number(&["EXISTS", &key]), renewed, "round {round}");
     }
@@ -293,12 +295,12 @@ fn renewal_that_answers_one_keeps_the_session() {
 fn long_word_is_refused_at_its_header() {
     let mut shop = Shop::new("headers");
     for (client, error) in [
-        (&mut RedisClient::connect(&node()), "-NOAUTH"),
+        (&mut node().anonymous_redis(), "-NOAUTH"),
         (&mut shop.redis, "-ERR the value has 9000000 bytes"),
     ] {
-        client.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$9000000\r\n");
-        assert!(client.answer().starts_with(error));
-        client.send(&vec![b'x'; 9_000_002]);
+        client.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$9000000\r\n");
+        assert!(client.read_raw().starts_with(error));
+        client.send_raw(&vec![b'x'; 9_000_002]);
         assert_eq!(client.say("QUIT"), OK);
     }
 }

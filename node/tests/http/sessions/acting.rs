@@ -1,17 +1,19 @@
 //! Support staff acts as a user: `actor` in `POST /v1/sessions`.
 
-use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, HttpSession, KEY, node, wait_until};
+use crate::client::send;
+use crate::node::{HttpNode, HttpSession, KEY, node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
-fn start(node: HttpNode, user: &str, actor: &Value) -> HttpReply {
+fn start(node: HttpNode, user: &str, actor: &Value) -> HttpResponse {
     node.post("/v1/sessions", &json!({"user_id": user, "actor": actor}))
 }
 
 /// A session in which the holder of `staff` acts as a user.
-fn acting(node: HttpNode, user: &str, staff: &HttpSession) -> HttpReply {
+fn acting(node: HttpNode, user: &str, staff: &HttpSession) -> HttpResponse {
     let actor = json!({"session_token": staff.token, "reason": "ticket 4711"});
     start(node, user, &actor).expect(201, "")
 }

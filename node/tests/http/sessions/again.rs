@@ -1,12 +1,12 @@
 //! Repeated requests with the same credential. The node repeats its last response only if nothing
 //! has changed.
 
-use crate::client::HttpReply;
 use crate::node::{HttpNode, node, start_in};
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
 
 /// Presents the credential three times. The responses are the same.
-fn repeated(node: HttpNode, credential: &Value) -> HttpReply {
+fn repeated(node: HttpNode, credential: &Value) -> HttpResponse {
     let replies = [0; 3].map(|_| node.authenticate(credential).expect(200, ""));
     assert!(
         replies.iter().all(|reply| reply.body == replies[0].body),

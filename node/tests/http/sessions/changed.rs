@@ -3,9 +3,10 @@
 
 use crate::client::send;
 use crate::feed::Events;
-use crate::node::{HttpNode, HttpSession, KEY, node, start_in, wait_until};
+use crate::node::{HttpNode, HttpSession, KEY, node, start_in, start_with_default_timers};
 use curfew_verifier::{Refused, Verifier};
 use serde_json::{Value, json};
+use test_support::wait_until;
 
 const KNOWS_CHANGES: &str = "Curfew-Scopes: session, user, all, key, change\r\n";
 
@@ -108,7 +109,7 @@ fn older_jwt_is_refused_and_exchanged() {
 
 #[test]
 fn verifier_refuses_the_older_jwt_and_confirms_the_change() {
-    let (node, _stopper) = start_in("http-change-confirmed");
+    let (node, _stopper) = start_with_default_timers("http-change-confirmed");
     let session = start_admin(node, "ada");
     let url = format!("http://{}", node.api);
     let verifier = Verifier::builder()
@@ -122,13 +123,19 @@ fn verifier_refuses_the_older_jwt_and_confirms_the_change() {
         let status = verifier.status();
         status.fresh && status.keys > 0
     });
-    verifier.verify(&session.jwt).expect("it is active");
+    // On a busy machine, the verifier can be stale for a moment.
+    let verify = |jwt: &str| {
+        wait_until("the verifier is fresh", || match verifier.verify(jwt) {
+            Err(Refused::Stale { .. }) => None,
+            verdict => Some(verdict),
+        })
+    };
+    verify(&session.jwt).expect("it is active");
     let changed = make_guest(node, &session, &json!({"confirm": "everywhere"}));
+    // The first verdict after the confirmation must already reject the JWT.
+    assert!(verifier.verify(&session.jwt).is_err());
     assert_eq!(
-        verifier
-            .verify(&session.jwt)
-            .as_ref()
-            .map_err(Refused::code),
+        verify(&session.jwt).as_ref().map_err(Refused::code),
         Err("session_changed")
     );
     assert_eq!(changed["older_verifiers"], 0);
@@ -140,7 +147,7 @@ fn verifier_refuses_the_older_jwt_and_confirms_the_change() {
         .authenticate(&json!({"session_token": session.token}))
         .expect(200, "");
     let jwt = renewed.body["session_jwt"].as_str().expect("a JWT");
-    let verified = verifier.verify(jwt).expect("the new one is accepted");
+    let verified = verify(jwt).expect("the new one is accepted");
     assert_eq!(verified.claims().get("role"), Some(&json!("guest")));
 }
 

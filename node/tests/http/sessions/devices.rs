@@ -1,8 +1,9 @@
 //! "Your devices": a user's own session lists and ends the other sessions of its user.
 
 use crate::client::send;
-use crate::node::{HttpNode, HttpSession, NewApiKey, node, wait_until};
+use crate::node::{HttpNode, HttpSession, NewApiKey, node};
 use serde_json::{Value, json};
+use test_support::wait_until;
 
 const CHROME: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
 

@@ -1,10 +1,11 @@
 //! Invalid input: every limit, every malformed body, and what the response says about it.
 
-use crate::client::{send, send_raw};
+use crate::client::send;
 use crate::node::{KEY, node};
 use serde_json::{Value, json};
+use test_support::http::{HttpResponse, send_raw};
 
-fn post_raw(target: &str, content_type: Option<&str>, body: &[u8]) -> crate::client::HttpReply {
+fn post_raw(target: &str, content_type: Option<&str>, body: &[u8]) -> HttpResponse {
     let bearer = format!("Bearer {KEY}");
     let mut headers = vec![("Authorization", bearer.as_str())];
     headers.extend(content_type.map(|value| ("Content-Type", value)));

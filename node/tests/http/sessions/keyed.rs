@@ -1,13 +1,15 @@
 //! Writes of every kind that are repeated with the same `Idempotency-Key`.
 
-use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, node, start_in, wait_until};
+use crate::client::send;
+use crate::node::{HttpNode, node, start_in};
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 const AGAIN: &str = "idempotency-replayed";
 
 impl HttpNode {
-    fn keyed(&self, method: &str, target: &str, key: &str, body: Option<&Value>) -> HttpReply {
+    fn keyed(&self, method: &str, target: &str, key: &str, body: Option<&Value>) -> HttpResponse {
         self.ask_with(method, target, &[("Idempotency-Key", key)], body)
     }
 }
@@ -15,7 +17,7 @@ impl HttpNode {
 /// Checks that the second response replays the first. `same` names the members that must be equal.
 /// The others show the present state, and the test checks them itself.
 #[track_caller]
-fn told_again(first: &HttpReply, again: &HttpReply, same: &[&str]) {
+fn told_again(first: &HttpResponse, again: &HttpResponse, same: &[&str]) {
     assert_eq!(
         (again.status, first.header(AGAIN), again.header(AGAIN)),
         (first.status, None, Some("true")),
@@ -208,7 +210,7 @@ fn dry_run_uses_up_no_idempotency_key() {
 #[test]
 fn repeated_extension_is_done_once() {
     let node = node();
-    let session = node.start_with(&json!({"user_id": "keyed-6", "ttl_seconds": 60}));
+    let session = node.start_with(&json!({"user_id": "keyed-6", "ttl_seconds": 600}));
     let body = json!({"session_token": session.token, "extend_seconds": 3_600});
     let first = node
         .keyed("POST", "/v1/sessions/authenticate", "k6", Some(&body))

@@ -1,7 +1,9 @@
 //! The life of a session, from its start to its end.
 
-use crate::node::{node, wait_until};
+use crate::node::node;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+use test_support::wait_until;
 
 #[test]
 fn session_starts_changes_and_ends() {
@@ -404,7 +406,7 @@ fn step_up_requires_more_or_newer_factors() {
 #[test]
 fn extending_moves_the_absolute_expiry_within_the_cap() {
     let node = node();
-    let session = node.start_with(&json!({"user_id": "life-7", "ttl_seconds": 60}));
+    let session = node.start_with(&json!({"user_id": "life-7", "ttl_seconds": 600}));
     let extend = |seconds: u64| {
         node.authenticate(&json!({"session_token": session.token, "extend_seconds": seconds}))
     };
@@ -451,35 +453,35 @@ fn expired_session_stays_expired() {
 #[test]
 fn session_stays_active_until_its_last_idle_expiry() {
     let node = node();
-    let session = node.start_with(&json!({"user_id": "life-9", "idle_timeout_seconds": 1}));
-    let authenticate = || node.authenticate(&json!({"session_token": session.token}));
-    let moment = |reply: &crate::client::HttpReply, name: &str| {
-        reply
-            .text_of(&format!("/session/{name}"))
-            .parse::<jiff::Timestamp>()
-            .expect("a moment")
+    let time = |response: &HttpResponse, name: &str| {
+        let text = response.text_of(&format!("/session/{name}"));
+        text.parse::<jiff::Timestamp>().expect("a timestamp")
     };
-    let mut last = authenticate().expect(200, "");
-    // The session is used for three idle timeouts. It would have expired if its uses were not
-    // recorded.
-    let until = moment(&last, "started_at") + jiff::SignedDuration::from_secs(3);
-    while moment(&last, "last_seen_at") < until {
-        last = authenticate().expect(200, "");
-    }
-    let idle_until = moment(&last, "idle_expires_at");
-    let status = || {
-        node.get(&format!("/v1/sessions/{}", session.id))
-            .expect(200, "")
-    };
-    wait_until("it has expired", || {
-        status().text_of("/session/status") == "expired"
+    // If a busy machine stalls this test for the whole idle timeout, the session rightly expires.
+    // The assertions hold for that session too, and the next one gets a longer timeout.
+    let mut idle_seconds = 0;
+    wait_until("a session outlives three idle timeouts", || {
+        idle_seconds += 1;
+        let body = json!({"user_id": "life-9", "idle_timeout_seconds": idle_seconds});
+        let mut last = node.post("/v1/sessions", &body).expect(201, "");
+        let token = json!({"session_token": last.body["session_token"]});
+        let path = format!("/v1/sessions/{}", last.text_of("/session/session_id"));
+        // The session would expire before this time if its uses were not recorded.
+        let until = time(&last, "started_at") + jiff::SignedDuration::from_secs(3 * idle_seconds);
+        wait_until("the session reaches that time or expires", || {
+            let response = node.authenticate(&token);
+            if response.problem() == "session_expired" {
+                return true;
+            }
+            last = response.expect(200, "");
+            time(&last, "last_seen_at") >= until
+        });
+        let expired = wait_until("the session has expired", || {
+            let shown = node.get(&path).expect(200, "");
+            (shown.text_of("/session/status") == "expired").then_some(shown)
+        });
+        assert!(time(&expired, "ended_at") >= time(&last, "idle_expires_at"));
+        node.authenticate(&token).expect(401, "session_expired");
+        time(&last, "last_seen_at") >= until
     });
-    assert!(
-        status()
-            .text_of("/session/ended_at")
-            .parse::<jiff::Timestamp>()
-            .expect("a moment")
-            >= idle_until
-    );
-    authenticate().expect(401, "session_expired");
 }

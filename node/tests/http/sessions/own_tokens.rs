@@ -1,10 +1,11 @@
 //! Session tokens that the application has chosen, and the cookies of web frameworks.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::node::{HttpNode, KEY, node};
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
 
-fn start(node: HttpNode, user: &str, token: &str) -> HttpReply {
+fn start(node: HttpNode, user: &str, token: &str) -> HttpResponse {
     node.post(
         "/v1/sessions",
         &json!({"user_id": user, "session_token": token}),
@@ -23,7 +24,7 @@ fn form(node: HttpNode, path: &str, token: &str) -> Value {
         .body
 }
 
-fn forward_auth(node: HttpNode, headers: &[(&str, &str)]) -> HttpReply {
+fn forward_auth(node: HttpNode, headers: &[(&str, &str)]) -> HttpResponse {
     let headers = [&[("Curfew-Api-Key", KEY)], headers].concat();
     send(node.api, "GET", "/v1/forward-auth", &headers, b"")
 }

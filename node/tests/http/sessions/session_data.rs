@@ -1,18 +1,19 @@
 //! The data beside a session.
 
-use crate::client::{HttpReply, send};
+use crate::client::send;
 use crate::node::{HttpNode, KEY, node};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use test_support::http::HttpResponse;
 
-fn put(node: HttpNode, id: &str, more: &[(&str, &str)], data: &[u8]) -> HttpReply {
+fn put(node: HttpNode, id: &str, more: &[(&str, &str)], data: &[u8]) -> HttpResponse {
     let (path, bearer) = (format!("/v1/sessions/{id}/data"), format!("Bearer {KEY}"));
     let headers = [&[("Authorization", bearer.as_str())], more].concat();
     send(node.api, "PUT", &path, &headers, data)
 }
 
-fn get(node: HttpNode, id: &str) -> HttpReply {
+fn get(node: HttpNode, id: &str) -> HttpResponse {
     node.get(&format!("/v1/sessions/{id}/data"))
 }
 

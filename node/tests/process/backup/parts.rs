@@ -1,24 +1,22 @@
 //! A restore from the directory in which a node has stored its backups, and what has ended since.
 
-use crate::backup::{ApiClient, TestFolders, curfew, text};
-use crate::node::wait_until;
-use crate::operator::OperatedNode;
+use crate::node::{
+    ApiClient, CommandExt as _, OperatedNode, TestFolders, curfew, run_curfew, text,
+};
 use curfew_backup::{BackupHeader, ExportFile, ExportLines};
-use curfew_platform::clock::wait;
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use std::io::BufReader;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
-use test_support::free_address;
+use test_support::redis::RedisClient;
+use test_support::{free_address, wait_until};
 
 struct Place {
     home: TestFolders,
     backups: PathBuf,
-    redis: String,
+    redis: SocketAddr,
 }
 
 impl Place {
@@ -29,7 +27,7 @@ impl Place {
         Self {
             home,
             backups,
-            redis: free_address().to_string(),
+            redis: free_address(),
         }
     }
 
@@ -37,7 +35,7 @@ impl Place {
         let settings = [
             ("CURFEW__BACKUP__DIRECTORY", text(&self.backups)),
             ("CURFEW__BACKUP__KEEP", keep),
-            ("CURFEW__REDIS__LISTEN", &self.redis),
+            ("CURFEW__REDIS__LISTEN", &self.redis.to_string()),
         ];
         let started = OperatedNode::start(&self.home, name, &settings);
         wait_until("the cluster has a backup", || {
@@ -55,10 +53,10 @@ impl Place {
     /// Waits until a restore would keep so many sessions.
     fn wait_for(&self, node: &OperatedNode, sessions: u64) {
         wait_until(&format!("{sessions} sessions would stay"), || {
-            wait::sleep_thread(Duration::from_millis(200));
             let said = node.run(&["backup", "check", text(&self.backups), "--json"], 0);
-            let facts: Value = serde_json::from_str(said.lines().next()?).expect("JSON");
-            (facts["sessions_that_stay"] == sessions).then_some(())
+            let facts: Value =
+                serde_json::from_str(said.lines().next().unwrap_or("null")).expect("JSON");
+            facts["sessions_that_stay"] == sessions
         });
     }
 
@@ -73,20 +71,17 @@ impl Place {
             "--secret-file",
             text(&secret),
         ];
-        let said = curfew(&[&args, more].concat(), succeeds);
+        let said = run_curfew(&[&args, more].concat(), succeeds);
         assert_eq!(data_dir.exists(), succeeds, "{said}");
         said
     }
 
-    /// The first line of the answer.
+    /// The reply without its line break.
     fn ask_redis(&self, key: &str, command: &str) -> String {
-        let mut socket = TcpStream::connect(&self.redis).expect("the node listens");
-        write!(socket, "AUTH {key}\r\n{command}\r\n").expect("sent");
-        BufReader::new(socket)
-            .lines()
-            .nth(1)
-            .expect("an answer")
-            .expect("text")
+        RedisClient::log_in(self.redis, key)
+            .say(command)
+            .trim_end()
+            .to_owned()
     }
 
     fn parts(&self) -> Vec<PathBuf> {
@@ -109,7 +104,7 @@ fn revoke(client: &ApiClient, user: &str) {
     assert_eq!(
         client
             .post("/v1/sessions/revoke", &json!({"user_id": user}))
-            .1["revoked"],
+            .body["revoked"],
         1
     );
 }
@@ -156,7 +151,7 @@ fn restore_keeps_only_what_has_not_ended() {
     let old = place.start("old", "7");
     place.wait_for(&old, 2);
     wait_until("the node has begun another part", || {
-        (place.parts().len() > 1).then_some(())
+        place.parts().len() > 1
     });
     drop(old);
     assert_eq!(
@@ -216,7 +211,7 @@ fn restore_keeps_only_what_has_not_ended() {
     assert_eq!(
         ApiClient::new(new.node.api, &leaked)
             .post("/v1/sessions", &json!({"user_id": "eve"}))
-            .0,
+            .status,
         401
     );
 
@@ -325,7 +320,7 @@ fn logouts_of_both_clusters_hold() {
         "--secret-file",
         text(&secret),
     ];
-    let said_of_old = curfew(&[&chosen[..], &node].concat(), true);
+    let said_of_old = run_curfew(&[&chosen[..], &node].concat(), true);
     assert!(said_of_old.contains("replaced since: 2"), "{said_of_old}");
     for (name, said) in [("third", said), ("fourth", said_of_old)] {
         assert!(said.contains("only for that reason: 1."), "{said}");
@@ -342,7 +337,7 @@ fn g5_shortened_and_flushed_sessions_stay_ended() {
     let shop = new_key(&old, "shop");
     let ask = |command: &str| place.ask_redis(&shop, command);
     let [expired, shortened, stays] = ["a", "b", "c"].map(|it| format!("sess:{}", it.repeat(32)));
-    let login = r#"'{"cookie":{},"passport":{"user":"ada"}}'"#;
+    let login = r#"{"cookie":{},"passport":{"user":"ada"}}"#;
     for key in [&expired, &shortened, &stays] {
         assert_eq!(ask(&format!("SET {key} {login} EX 9999")), "+OK");
     }
@@ -411,7 +406,7 @@ fn restore_says_what_an_earlier_release_has_not_noted() {
         let data_dir = place.home.with_secret(name, secret);
         let restore = ["restore", text(backup), "--yes", "--revocations"];
         let files = [text(export), "--data-dir", text(&data_dir)];
-        let said = curfew(&[&restore[..], &files].concat(), true);
+        let said = run_curfew(&[&restore[..], &files].concat(), true);
         let count = said.split_once("Stored sessions that stay: ");
         assert_eq!(count.map(|it| &it.1[..1]), warns_of, "{name}: {said}");
     }
@@ -423,11 +418,9 @@ fn parts_that_end_before_the_backup_are_named() {
     drop(place.start("old", "7"));
     let old = OperatedNode::start(&place.home, "old", &[]);
     wait_until("the parts are too old for a backup", || {
-        wait::sleep_thread(Duration::from_secs(1));
         place.back_up(&old);
         let said = old.run(&["backup", "check", text(&place.backups)], 0);
         said.contains("no logout after the backup is known")
-            .then_some(())
     });
 }
 
@@ -482,8 +475,7 @@ fn new_ca_and_new_secret_bring_a_backup() {
     fs::write(&file, new).expect("written");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("a private file");
     wait_until("the new secret alone opens the newest backup", || {
-        wait::sleep_thread(Duration::from_millis(200));
-        let mut check = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut check = curfew();
         check.args([
             "backup",
             "check",
@@ -491,10 +483,8 @@ fn new_ca_and_new_secret_bring_a_backup() {
             "--secret-file",
             text(&file),
         ]);
-        let said = check.output().expect("the program runs").stderr;
-        String::from_utf8_lossy(&said)
-            .contains("all of it can be read")
-            .then_some(())
+        let said = check.run().stderr;
+        String::from_utf8_lossy(&said).contains("all of it can be read")
     });
 }
 
@@ -508,20 +498,13 @@ fn lag_is_found_and_leaves_no_gap() {
     let away = place.home.path("away");
     fs::rename(&place.backups, &away).expect("moved");
     revoke(&old.root(), "ada");
-    let admin = ApiClient::new(old.node.admin, "");
-    let bearer = format!("Bearer {}", old.root().key);
+    let admin = ApiClient::admin(&old.node);
     wait_until("the metric shows the lag", || {
-        wait::sleep_thread(Duration::from_millis(500));
-        let (_, metrics) = admin.get("/metrics", &[("Authorization", &bearer)]);
-        let lag = metrics
-            .lines()
-            .find_map(|it| it.strip_prefix("curfew_backup_lag_seconds "));
-        lag?.parse::<f64>().ok().filter(|seconds| *seconds > 10.0)
+        admin
+            .metric("curfew_backup_lag_seconds")
+            .filter(|seconds| *seconds > 10.0)
     });
-    let lag = wait_until("the lag is found", || {
-        wait::sleep_thread(Duration::from_millis(500));
-        old.finding("backup_lags")
-    });
+    let lag = wait_until("the lag is found", || old.finding("backup_lags"));
     assert!(
         lag["remedy"].to_string().contains("cannot be written"),
         "{lag}"
@@ -549,16 +532,14 @@ fn gap_brings_a_backup_and_old_parts_go() {
         place.back_up(&node);
         revoke(&node.root(), "ada");
         place.wait_for(&node, 0);
-        wait_until("the node has begun a part", || {
-            (place.parts().len() == round).then_some(())
-        });
+        wait_until("the node has begun a part", || place.parts().len() == round);
     }
     let (parts, before) = (place.parts(), files(&place.backups, "backup"));
     fs::remove_file(&parts[1]).expect("deleted");
     let node = place.start("old", "1");
     wait_until("a new backup replaces the old one and its parts", || {
         let backups = files(&place.backups, "backup");
-        (backups.len() == 1 && backups != before && !parts[0].exists()).then_some(())
+        backups.len() == 1 && backups != before && !parts[0].exists()
     });
     node.wait_without("backup_gap");
     place.wait_for(&node, 0);

@@ -1,23 +1,22 @@
 //! Backups in S3-compatible storage, against a server on this machine: `moto_server`, from the
 //! Python package `moto[server]`. Without it, the tests that need it are skipped.
 
-use crate::backup::{ApiClient, TestFolders, text};
-use crate::node::{KeptConnection, ServeProcess, wait_until};
+use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, serve, text};
 use curfew_server::bucket::{Bucket, S3Address, S3Settings};
 use serde_json::json;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use test_support::free_address;
+use test_support::http::HttpConnection;
+use test_support::{Process, ServeProcess, clean_command, free_address, wait_until};
 
 /// More than one part of an upload.
 const LARGE_BYTES: usize = 20 << 20;
 
 /// A server with the bucket `backups`, killed when it is dropped.
 struct Storage {
-    process: Child,
+    _process: Process,
     address: SocketAddr,
     credentials: PathBuf,
 }
@@ -33,28 +32,18 @@ impl Storage {
         )
         .expect("written");
         let program = std::env::var("MOTO_SERVER").unwrap_or_else(|_| "moto_server".to_owned());
-        let mut command = Command::new(program);
-        command
-            .args([
-                "-H",
-                &address.ip().to_string(),
-                "-p",
-                &address.port().to_string(),
-            ])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let Ok(process) = command.spawn() else {
-            test_support::skip("moto_server is not installed (pip install 'moto[server]')");
+        if test_support::skip_unless_installed(&[&program]) {
             return None;
-        };
-        let storage = Self {
-            process,
+        }
+        let (host, port) = (address.ip().to_string(), address.port().to_string());
+        let process = Process::spawn(clean_command(program).args(["-H", &host, "-p", &port]));
+        let created = HttpConnection::open(address).request("PUT", "/backups", b"");
+        created.expect("a response").expect(200, "");
+        Some(Self {
+            _process: process,
             address,
             credentials,
-        };
-        let (head, _) = KeptConnection::open(address).ask("PUT", "/backups");
-        assert!(head.contains(" 200 "), "{head}");
-        Some(storage)
+        })
     }
 
     fn endpoint(&self) -> String {
@@ -64,7 +53,7 @@ impl Storage {
     /// Runs a command, and returns what it printed.
     #[track_caller]
     fn curfew(&self, args: &[&str], succeeds: bool) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        let mut command = curfew();
         command
             .env("AWS_ENDPOINT_URL", self.endpoint())
             .env("AWS_ALLOW_HTTP", "true");
@@ -72,28 +61,10 @@ impl Storage {
             .env("AWS_ACCESS_KEY_ID", "tester")
             .env("AWS_SECRET_ACCESS_KEY", "of-no-value")
             .env("NO_PROXY", "*");
-        said(command.args(args), succeeds)
+        let printed = command.args(args).printed(succeeds);
+        assert!(!printed.contains("of-no-value"), "a secret was printed");
+        printed
     }
-}
-
-impl Drop for Storage {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-#[track_caller]
-fn said(command: &mut Command, succeeds: bool) -> String {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().expect("the program runs");
-    let said = String::from_utf8_lossy(&stdout).into_owned() + &String::from_utf8_lossy(&stderr);
-    assert_eq!(status.success(), succeeds, "{command:?}: {said}");
-    assert!(!said.contains("of-no-value"), "a secret was printed");
-    said
 }
 
 #[test]
@@ -107,7 +78,7 @@ fn backup_in_a_bucket_is_restored() {
         home.path("new"),
         "s3://backups/curfew/state.backup",
     );
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    let mut command = curfew();
     command
         .env("CURFEW__BACKUP__DIRECTORY", "s3://backups/daily")
         .env("CURFEW__BACKUP__S3_ENDPOINT", storage.endpoint());
@@ -115,8 +86,8 @@ fn backup_in_a_bucket_is_restored() {
         .env("CURFEW__BACKUP__S3_ALLOW_HTTP", "true")
         .env("CURFEW__BACKUP__S3_CREDENTIALS_FILE", &storage.credentials)
         .env("NO_PROXY", "*");
-    let mut node = ServeProcess::start_by(command, &old);
-    node.logged("a backup was made by=\"schedule\"");
+    let node = ServeProcess::spawn(&mut command, &old);
+    node.wait_for_stderr("a backup was made by=\"schedule\"");
     let (admin, root_key) = (format!("http://{}", node.admin), old.join("root.key"));
     let make = [
         "backup",
@@ -130,17 +101,14 @@ fn backup_in_a_bucket_is_restored() {
     assert!(storage.curfew(&make, true).contains("position"));
     assert!(storage.curfew(&make, false).contains("add --force"));
     storage.curfew(&[&make[..], &["--force"]].concat(), true);
-    let root = ApiClient::new(
-        node.api,
-        &fs::read_to_string(&root_key).expect("the root key"),
-    );
+    let root = ApiClient::root(&node);
     let [kept, ended] = ["ada", "bob"].map(|user| root.start(user));
     let mut later = make;
     later[2] = "s3://backups/daily/later.backup";
     storage.curfew(&later, true);
     assert_eq!(
         root.post("/v1/sessions/revoke", &json!({"user_id": "bob"}))
-            .0,
+            .status,
         200
     );
     wait_until("the bucket has the logout", || {
@@ -155,7 +123,7 @@ fn backup_in_a_bucket_is_restored() {
             ],
             true,
         );
-        said.contains("\"sessions_that_stay\":1").then_some(())
+        said.contains("\"sessions_that_stay\":1")
     });
     assert!(node.terminate().success());
     let (with_sessions, secret) = (home.path("with-sessions"), old.join("cluster.secret"));
@@ -169,12 +137,8 @@ fn backup_in_a_bucket_is_restored() {
         text(&secret),
     ];
     storage.curfew(&restore, true);
-    let mut node = ServeProcess::start(&with_sessions);
-    node.wait_for("is ready");
-    let root = ApiClient::new(
-        node.api,
-        &fs::read_to_string(with_sessions.join("root.key")).expect("the root key"),
-    );
+    let node = serve(&with_sessions);
+    let root = ApiClient::root(&node);
     assert_eq!(
         [root.accepts(&kept[0]), root.accepts(&ended[0])],
         [[true; 3], [false; 3]]
@@ -202,7 +166,7 @@ fn backup_in_a_bucket_is_restored() {
         &old.join("cluster.secret"),
     );
     storage.curfew(&["restore", backup, "--data-dir", text(&new)], true);
-    ServeProcess::start(&new).wait_for("is ready");
+    serve(&new);
     let settings = S3Settings {
         endpoint: Some(storage.endpoint()),
         allow_http: true,
@@ -260,16 +224,8 @@ fn object_appears_only_when_it_is_whole() {
 #[test]
 fn missing_credentials_are_named() {
     let home = TestFolders::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
-    for name in [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_SECRET_ACCESS_KEY",
-        "AWS_SHARED_CREDENTIALS_FILE",
-        "AWS_ENDPOINT_URL",
-        "AWS_ENDPOINT_URL_S3",
-    ] {
-        command.env_remove(name);
-    }
+    let mut command = curfew();
+    command.env("AWS_ENDPOINT_URL", format!("https://{}", free_address()));
     command.args([
         "backup",
         "check",
@@ -277,7 +233,7 @@ fn missing_credentials_are_named() {
         "--data-dir",
         text(&home.path("data")),
     ]);
-    let refusal = said(&mut command, false);
+    let refusal = command.printed(false);
     assert!(
         refusal.contains("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
         "{refusal}"

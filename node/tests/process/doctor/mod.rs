@@ -2,17 +2,17 @@
 
 mod production;
 
-use crate::node::{ServeProcess, wait_until};
-use crate::tls::{TestAuthority, curfew, new_ca};
+use crate::node::{ApiClient, CommandExt as _, curfew};
+use crate::tls::{TestAuthority, new_ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_platform::clock::Clock;
 use serde_json::{Value, json};
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::process::Output;
 use std::time::Duration;
-use test_support::free_address;
+use test_support::{ServeProcess, free_address, wait_until};
 
 struct Stage {
     node: ServeProcess,
@@ -62,12 +62,9 @@ impl Stage {
 
     /// Returns the API key in the response, if it has one.
     fn post(&self, path: &str, body: &Value) -> String {
-        let root = fs::read_to_string(self.home.path("data/root.key")).expect("the root key");
-        let answer = ureq::post(format!("http://{}/admin/v1/{path}", self.node.admin))
-            .header("Authorization", format!("Bearer {}", root.trim()))
-            .send_json(body);
-        let answer: Value = answer.expect(path).body_mut().read_json().expect("JSON");
-        answer["key"].as_str().unwrap_or_default().to_owned()
+        let response = ApiClient::admin(&self.node).post(&format!("/admin/v1/{path}"), body);
+        assert!(response.status < 300, "{response:?}");
+        response.body["key"].as_str().unwrap_or_default().to_owned()
     }
 
     /// Runs the command with the settings of `shop`, in a file with CRLF line ends, and more lines.
@@ -88,10 +85,7 @@ impl Stage {
         command
             .args(["doctor", "--env-file", "shop.env"])
             .args(flags);
-        let output = command
-            .current_dir(self.home.path(""))
-            .output()
-            .expect("the program runs");
+        let output = command.current_dir(self.home.path("")).run();
         assert!(!format!("{output:?}").contains("cfk_"), "{output:?}");
         output
     }
@@ -106,9 +100,8 @@ impl Stage {
         command
             .env("CURFEW__ADMIN__LISTEN", self.node.admin.to_string())
             .env("CURFEW__NODE__DATA_DIR", self.home.path("data"))
-            .env("CURFEW_CA_FILE", self.home.path("ca.pem"))
-            .env_remove("REDIS_URL");
-        command.args(args).output().expect("the program runs")
+            .env("CURFEW_CA_FILE", self.home.path("ca.pem"));
+        command.args(args).run()
     }
 }
 
@@ -260,36 +253,17 @@ fn marks_of_a_windows_file_are_noticed() {
     let output = curfew()
         .args(["doctor", "--json", "--env-file"])
         .arg(&file)
-        .output();
-    assert_eq!(
-        found(&output.expect("the program runs")),
-        expect(1, "setting_doubtful setting_wrong")
-    );
+        .run();
+    assert_eq!(found(&output), expect(1, "setting_doubtful setting_wrong"));
     let output = curfew()
         .arg("doctor")
         .env("CURFEW_URL", "no-address\r")
-        .output();
-    let said = String::from_utf8(output.expect("the program runs").stdout).expect("text");
+        .run();
+    let said = String::from_utf8(output.stdout).expect("text");
     assert!(
         said.contains("CURFEW_URL ends with a carriage return"),
         "{said}"
     );
-}
-
-#[test]
-fn silent_addresses_are_tried_at_once() {
-    let stage = Stage::new();
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (at, clock) = (silent.local_addr().expect("bound"), Clock::system());
-    let urls = format!(",https://{at}").repeat(8);
-    let more = format!(
-        "CURFEW_URL=https://{}{urls}\nREDIS_SENTINELS={},{at}",
-        stage.node.api, stage.sentinel
-    );
-    let began = clock.boot();
-    assert_eq!(stage.doctor(&more), expect(0, &"address_fails ".repeat(9)));
-    // One after the other, they would take 27 s.
-    assert!(clock.boot().ms_since(began) < 15_000);
 }
 
 #[test]
@@ -322,9 +296,7 @@ fn node_with_expired_certificate_is_not_ready() {
     stage.home.issue("127.0.0.1", 2020);
     wait_until("both listeners show the expired certificate", || {
         let said = stage.beside(&["cluster", "status"]).stdout;
-        String::from_utf8_lossy(&said)
-            .contains("for api and redis expired")
-            .then_some(())
+        String::from_utf8_lossy(&said).contains("for api and redis expired")
     });
     assert_eq!(status(), expect(1, "certificate_expired"));
     let health = stage.beside(&["health"]);
@@ -345,7 +317,7 @@ fn node_with_expired_certificate_is_not_ready() {
 
     stage.home.issue("127.0.0.1", 2100);
     wait_until("the node is ready again", || {
-        stage.beside(&["health"]).status.success().then_some(())
+        stage.beside(&["health"]).status.success()
     });
 }
 
@@ -367,7 +339,7 @@ fn findings_end_with_a_better_certificate() {
         (params.not_before, params.not_after) = (from, until);
         stage.home.issue_with(&params);
         wait_until(&format!("the status has {expected:?}"), || {
-            (found(&stage.beside(&["cluster", "status", "--json"])) == expected).then_some(())
+            found(&stage.beside(&["cluster", "status", "--json"])) == expected
         });
     }
 }
@@ -393,18 +365,16 @@ fn certificates_of_the_cluster_ca_need_no_flag() {
         .env("CURFEW__NODE__TLS", "true")
         .env("CURFEW__REDIS__LISTEN", free_address().to_string())
         .env("CURFEW__SENTINEL__LISTEN", free_address().to_string());
-    let mut node = ServeProcess::start_by(command, &data_dir);
-    node.wait_for("is ready");
+    let node = ServeProcess::start(&mut command, &data_dir);
     let beside = |args: &[&str]| {
         let mut command = curfew();
         command
             .env("CURFEW__ADMIN__LISTEN", node.admin.to_string())
-            .env("CURFEW__NODE__DATA_DIR", &data_dir)
-            .env_remove("REDIS_URL");
-        command.args(args).output().expect("the program runs")
+            .env("CURFEW__NODE__DATA_DIR", &data_dir);
+        command.args(args).run()
     };
     wait_until("the node has its certificate", || {
-        beside(&["health"]).status.success().then_some(())
+        beside(&["health"]).status.success()
     });
     let output = beside(&["doctor", "--json"]);
     assert_eq!(found(&output), expect(0, ""), "{output:?}");

@@ -1,10 +1,10 @@
 //! What `curfew doctor` says that production lacks, and how commands find their node.
 
-use crate::backup::{TestFolders, text};
-use crate::node::{KeptConnection, wait_until};
-use crate::operator::OperatedNode;
+use crate::node::{OperatedNode, TestFolders, text};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use test_support::http::HttpConnection;
+use test_support::wait_until;
 
 #[test]
 fn each_lack_ends_with_its_command() {
@@ -38,7 +38,7 @@ fn each_lack_ends_with_its_command() {
         first.finding("root_key_in_data")
     });
     let (saved, key) = (home.path("saved"), first.root().key);
-    let inside = first.data_dir.join("saved");
+    let inside = first.node.data_dir.join("saved");
     assert!(
         first
             .run(&["secret", "save", "--out", text(&inside)], 2)
@@ -58,7 +58,7 @@ fn each_lack_ends_with_its_command() {
             & 0o777,
         0o600
     );
-    let secrets = [&saved, &first.data_dir]
+    let secrets = [&saved, &first.node.data_dir]
         .map(|it| fs::read(it.join("cluster.secret")).expect("the secret"));
     assert_eq!(secrets[0], secrets[1]);
     assert!(
@@ -120,7 +120,7 @@ fn doctor_says_when_it_has_no_key() {
         &[("CURFEW__ADMIN__BEHIND_TLS_PROXY", "true")],
     );
     let key_file = home.path("root.key");
-    fs::rename(open.data_dir.join("root.key"), &key_file).expect("moved");
+    fs::rename(open.node.data_dir.join("root.key"), &key_file).expect("moved");
     let said = open.run(&["doctor"], 1);
     assert!(
         said.contains("needs an API key, and none was sent") && !said.contains("refuses"),
@@ -158,18 +158,12 @@ fn first_start_is_ready_only_when_commands_work() {
     let home = TestFolders::new();
     let early = OperatedNode::launch(&home, "early", &[]);
     wait_until("the node has its directory", || {
-        early.data_dir.join("LOCK").exists().then_some(())
+        early.node.data_dir.join("LOCK").exists()
     });
     early.run(&["cluster", "invite"], 0);
 
     let with_tls = OperatedNode::launch(&home, "tls", &[("CURFEW__NODE__TLS", "true")]);
-    let mut admin = KeptConnection::open(with_tls.node.admin);
-    wait_until("the node is ready", || {
-        admin
-            .ask("GET", "/readyz")
-            .0
-            .contains(" 200 ")
-            .then_some(())
-    });
-    assert!(with_tls.data_dir.join("ca.pem").exists());
+    let mut admin = HttpConnection::open(with_tls.node.admin);
+    wait_until("the node is ready", || admin.get("/readyz").status == 200);
+    assert!(with_tls.node.data_dir.join("ca.pem").exists());
 }

@@ -2,23 +2,19 @@
 //! this machine, so that nodes can use their usual ports.
 
 use super::page::{Block, commands};
-use curfew_platform::clock::Clock;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{BufRead as _, BufReader, Read};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::process::Command;
+use std::rc::Rc;
 use tempfile::TempDir;
+use test_support::{Process, try_until};
 
 /// How many machines a page can name.
 const COUNT: usize = 4;
 const ROOT_KEY: &str = "curfew-data/root.key";
-/// Longer than the nodes need for anything on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a node prints when it is ready and has the root API key.
 const HAS_ROOT_KEY: &str = "  root API key in ";
@@ -83,58 +79,27 @@ esac
 exec "$PROGRAM" "${all[@]}"
 "#;
 
-/// What a program has printed so far.
-#[derive(Default)]
-struct PrintedText {
-    text: Mutex<String>,
-    has_grown: Condvar,
-}
-
-impl PrintedText {
-    fn read(self: Arc<Self>, from: impl Read + Send + 'static) {
-        std::thread::spawn(move || {
-            for line in BufReader::new(from).lines().map_while(Result::ok) {
-                *self.text.lock().unwrap_or_else(PoisonError::into_inner) += &format!("{line}\n");
-                self.has_grown.notify_all();
-            }
-        });
-    }
-
-    /// Waits until the output passes a check. Returns the whole output.
-    fn wait_for(&self, is_enough: impl Fn(&str) -> bool) -> Result<String, String> {
-        let text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        let (text, waited) = self
-            .has_grown
-            .wait_timeout_while(text, PATIENCE, |text| !is_enough(text))
-            .unwrap_or_else(PoisonError::into_inner);
-        if waited.timed_out() {
-            Err(text.clone())
-        } else {
-            Ok(text.clone())
-        }
-    }
-}
-
-/// A running program. Dropping this value kills it.
+/// A running program.
 struct PageServer {
     machine: usize,
-    process: Child,
+    process: Rc<Process>,
 }
 
-impl Drop for PageServer {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+/// Waits until the output of a program passes a check. Returns the whole output either way.
+fn wait_for(process: &Process, is_enough: impl Fn(&str) -> bool) -> Result<String, String> {
+    try_until(|| match process.stdout() {
+        output if is_enough(&output) => Ok(output),
+        output => Err(output),
+    })
 }
 
 /// Machines 1 to [`COUNT`], and what their users remember from one command to the next.
 pub(super) struct DocumentMachines {
     /// While this port is bound, no other test uses the same addresses.
     port: TcpListener,
-    folder: TempDir,
     servers: Vec<PageServer>,
-    last_output: Option<Arc<PrintedText>>,
+    last_started: Option<Rc<Process>>,
+    folder: TempDir,
     /// The commands that have set variables.
     settings: String,
     /// The last credentials and ids that a command has printed, by the names that the pages give
@@ -149,7 +114,7 @@ impl DocumentMachines {
             port,
             folder: tempfile::tempdir().expect("a folder"),
             servers: Vec::new(),
-            last_output: None,
+            last_started: None,
             settings: String::new(),
             seen: BTreeMap::new(),
         };
@@ -280,15 +245,19 @@ impl DocumentMachines {
                 match SERVERS.iter().find(|(server, _)| local.starts_with(server)) {
                     Some((_, ready)) => started.push((machine, self.start(machine, &local), ready)),
                     None => {
-                        let output = self.finish(machine, &local, |output| {
-                            is_shown(&format!("{printed}{output}"))
+                        let output = self.finish(machine, &local, |result| {
+                            let (Ok(output) | Err(output)) = result;
+                            (result.is_ok() || shown.is_some_and(Block::is_error))
+                                && is_shown(&format!("{printed}{output}"))
                         });
                         printed += &if may_fail { output.or_else(Ok) } else { output }?;
                     }
                 }
             }
-            for (machine, output, ready) in started {
-                let output = output.wait_for(|text| ready.iter().any(|ready| text.contains(ready)));
+            for (machine, process, ready) in started {
+                let output = wait_for(&process, |text| {
+                    ready.iter().any(|ready| text.contains(ready))
+                });
                 let output =
                     output.map_err(|output| format!("{command}is not ready:\n{output}"))?;
                 // The first leader has created the key. The commands of the page run on machine 1.
@@ -314,12 +283,11 @@ impl DocumentMachines {
 
     /// Waits until the program that was started last prints what a block shows.
     pub(super) fn show(&self, block: &Block) -> Result<(), String> {
-        let Some(output) = &self.last_output else {
+        let Some(process) = &self.last_started else {
             return Err("No command comes before it.".to_owned());
         };
-        let printed = output
-            .wait_for(|text| block.compare(text).is_ok())
-            .unwrap_or_else(|printed| printed);
+        let printed =
+            wait_for(process, |text| block.compare(text).is_ok()).unwrap_or_else(|printed| printed);
         block
             .compare(&printed)
             .map_err(|missing| format!("{missing} The program printed:\n{printed}"))
@@ -353,39 +321,28 @@ impl DocumentMachines {
     }
 
     /// Starts a program on a machine. A node takes the place of the one that runs there.
-    fn start(&mut self, machine: usize, command: &str) -> Arc<PrintedText> {
+    fn start(&mut self, machine: usize, command: &str) -> Rc<Process> {
         if ["curfew serve", "curfew join"]
             .iter()
             .any(|node| command.starts_with(node))
         {
-            self.stop(machine);
+            for server in self.take_servers(machine) {
+                server.process.terminate();
+            }
         }
-        let mut process = self.shell(machine, &format!("exec 2>&1\nexec {command}"));
-        let mut process = process
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("bash runs");
-        let output = Arc::new(PrintedText::default());
-        Arc::clone(&output).read(process.stdout.take().expect("it is piped"));
-        self.servers.push(PageServer { machine, process });
-        self.last_output = Some(Arc::clone(&output));
-        output
+        let mut shell = self.shell(machine, &format!("exec 2>&1\nexec {command}"));
+        let process = Rc::new(Process::spawn(&mut shell));
+        self.servers.push(PageServer {
+            machine,
+            process: Rc::clone(&process),
+        });
+        Rc::clone(self.last_started.insert(process))
     }
 
-    fn stop(&mut self, machine: usize) {
-        for server in self
-            .servers
-            .iter_mut()
-            .filter(|server| server.machine == machine)
-        {
-            let _ = rustix::process::kill_process(
-                rustix::process::Pid::from_child(&server.process),
-                rustix::process::Signal::TERM,
-            );
-            let _ = server.process.wait();
-        }
-        self.servers.retain(|server| server.machine != machine);
+    fn take_servers(&mut self, machine: usize) -> Vec<PageServer> {
+        self.servers
+            .extract_if(.., |server| server.machine == machine)
+            .collect()
     }
 
     /// Runs a command to its end. Returns its output: as `Ok` if it succeeds, else as an error.
@@ -393,23 +350,25 @@ impl DocumentMachines {
         &mut self,
         machine: usize,
         command: &str,
-        is_shown: impl Fn(&str) -> bool,
+        is_expected: impl Fn(&Result<String, String>) -> bool,
     ) -> Result<String, String> {
         // A node must not run while its data directory is removed.
         if command.starts_with("rm ") {
-            self.servers.retain(|server| server.machine != machine);
+            for server in self.take_servers(machine) {
+                server.process.kill();
+            }
         }
-        let clock = Clock::system();
-        let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
-        let result = loop {
+        let (Ok(result) | Err(result)) = try_until(|| {
             let result = self.try_to_run(machine, command);
             let (Ok(output) | Err(output)) = &result;
             let may_change = REPEATED.iter().any(|part| command.contains(part))
                 || UNAVAILABLE.iter().any(|code| output.contains(code));
-            if result.is_ok() && is_shown(output) || !may_change || clock.boot() >= until {
-                break result;
+            if may_change && !is_expected(&result) {
+                Err(result)
+            } else {
+                Ok(result)
             }
-        };
+        });
         if is_setting(command) {
             self.settings += command;
         }

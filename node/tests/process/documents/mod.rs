@@ -4,27 +4,22 @@
 //! The commands of a page run from top to bottom, on [`DocumentMachines`] of its own. Every block
 //! of code is checked, here or by another test, or [`NOT_RUN`] says why not.
 
-mod links;
 mod machines;
 mod page;
 mod rust;
 
 use machines::DocumentMachines;
 use page::{Block, Section};
-use std::collections::BTreeSet;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
+use test_support::repository::{pages, root};
 
 /// How many pages are checked at the same time.
 const PAGES_AT_ONCE: usize = 2;
 
 /// The programs that the commands need.
 const PROGRAMS: &[&str] = &["bash", "curl", "openssl"];
-
-const PICTURE_BYTES_MAX: u64 = 200 * 1024;
 
 /// Commands, and blocks in other languages, that do not run here: the page, a part of their text,
 /// and the reason.
@@ -329,17 +324,6 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
 ];
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// The path of each page from the root of the repository.
-fn pages() -> Vec<String> {
-    let is_page =
-        |file: &String| file.ends_with(".md") && (file.contains("docs/") || file == "README.md");
-    links::files().into_iter().filter(is_page).collect()
-}
-
 /// The sections of a page with what is to be checked here.
 fn sections(page: &str) -> Vec<Section> {
     let mut sections = page::sections(&root().join(page));
@@ -430,11 +414,8 @@ fn check_page(page: &str) -> Result<(), String> {
 
 #[test]
 fn documented_commands_print_what_pages_show() {
-    if let Some(missing) = PROGRAMS
-        .iter()
-        .find(|program| Command::new(program).arg("--version").output().is_err())
-    {
-        return test_support::skip(&format!("{missing} is not installed"));
+    if test_support::skip_unless_installed(PROGRAMS) {
+        return;
     }
     if TcpListener::bind("127.0.0.2:0").is_err() {
         return test_support::skip("this system has only one loopback address");
@@ -482,35 +463,4 @@ fn lists_name_what_pages_have() {
             "{page} has nothing to run under {heading:?}: correct BEFORE"
         );
     }
-}
-
-#[test]
-fn pictures_exist_and_are_small() {
-    let mut shown = BTreeSet::new();
-    for page in pages() {
-        let text = std::fs::read_to_string(root().join(&page)).expect("the page is there");
-        for picture in text
-            .split("![")
-            .skip(1)
-            .filter_map(|rest| Some(rest.split_once("](")?.1.split_once(')')?.0))
-        {
-            let file = root().join(&page).with_file_name(picture);
-            let size = std::fs::metadata(&file)
-                .unwrap_or_else(|error| panic!("{page} shows {picture}: {error}"))
-                .len();
-            assert!(
-                size < PICTURE_BYTES_MAX,
-                "{page} shows {picture}, which has {size} bytes, not less than {PICTURE_BYTES_MAX}"
-            );
-            shown.insert(file.file_name().expect("a name").to_owned());
-        }
-    }
-    let files = std::fs::read_dir(root().join("docs/pictures"))
-        .expect("the folder is there")
-        .map(|file| file.expect("a file").file_name());
-    assert_eq!(
-        files.collect::<BTreeSet<_>>(),
-        shown,
-        "each picture stands in a page"
-    );
 }

@@ -3,20 +3,20 @@
 //! The values have no user, and the lifetimes are long or past, so neither late writes nor the clock
 //! decide an answer.
 
-use crate::node::{fresh_dir, start_with, wait_until};
-use crate::redis::{RedisClient, with_redis};
+use crate::node::{ApiClient, TestFolders, curfew};
 use curfew_platform::clock::Clock;
 use serde_json::json;
-use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use test_support::redis::RedisClient;
+use test_support::{Process, ServeProcess, free_address, wait_until};
 
-/// In the second half of the seeds, all keys are plain ones.
-const SEEDS: u64 = 8;
-const COMMANDS_PER_SEED: usize = 1_000;
+/// In the second half of the rounds, all keys are plain ones.
+const ROUNDS: u64 = 8;
+const COMMANDS_PER_ROUND: usize = 1_000;
 /// How far two answers about a time may differ, seconds.
 const TOLERANCE_SECONDS: i64 = 300;
 
-/// Redis promises no order of the fields of a hash, so `hashes.rs` tests the commands that list them.
+/// Redis promises no order of the fields of a hash, so `http/redis/hashes.rs` tests the commands that list them.
 ///
 /// Each command with its words: `k` a key, `v` a value, `s` and `m` a lifetime in seconds or
 /// milliseconds, `S` and `M` the same since the epoch, `o` options, `f` a field, `n` a number.
@@ -98,40 +98,6 @@ const ODD_NUMBERS: &[&str] = &[
     "9223372036854775808",
 ];
 
-struct RedisServer(Child, SocketAddr);
-
-impl RedisServer {
-    fn start() -> Option<Self> {
-        let address = test_support::free_address();
-        let folder = fresh_dir("redis-server");
-        std::fs::create_dir_all(&folder).unwrap();
-        let started = Command::new("redis-server")
-            .args([
-                "--bind",
-                "127.0.0.1",
-                "--save",
-                "",
-                "--port",
-                &address.port().to_string(),
-            ])
-            .current_dir(folder)
-            .stdout(Stdio::null())
-            .spawn();
-        let server = Self(started.ok()?, address);
-        wait_until("redis-server listens", || {
-            TcpStream::connect(address).is_ok()
-        });
-        Some(server)
-    }
-}
-
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 struct RandomCommands {
     state: u64,
     /// Counts the lifetimes. Two equal ones would differ by the time between their commands.
@@ -145,7 +111,7 @@ impl RandomCommands {
             .state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.state >> 33).unwrap() % bound
+        usize::try_from(self.state >> 33).expect("31 bits") % bound
     }
 
     fn one_of(&mut self, words: &[&'static str]) -> &'static str {
@@ -223,18 +189,35 @@ fn are_alike(ours: &str, theirs: &str) -> bool {
 
 #[test]
 fn random_commands_get_the_answers_of_redis() {
-    let Some(redis) = RedisServer::start() else {
-        return test_support::skip("redis-server is missing");
-    };
-    let (node, stopper) = start_with("compared", with_redis);
-    let added = node.post("/admin/v1/applications", &json!({"name": "shop"}));
+    if test_support::skip_unless_installed(&["redis-server"]) {
+        return;
+    }
+    let (home, ours, theirs) = (TestFolders::new(), free_address(), free_address());
+    let _redis = Process::spawn(
+        Command::new("redis-server")
+            .args(["--bind", "127.0.0.1", "--save", ""])
+            .args(["--port", &theirs.port().to_string()])
+            .current_dir(home.path("")),
+    );
+    wait_until("redis-server listens", || test_support::connect(theirs));
+    let node = ServeProcess::start(
+        curfew().env("CURFEW__REDIS__LISTEN", ours.to_string()),
+        &home.path("data"),
+    );
+    let admin = ApiClient::admin(&node);
+    let added = admin.post("/admin/v1/applications", &json!({"name": "shop"}));
     let key = added.expect(201, "").text_of("/key");
-    for seed in 0..SEEDS {
-        let mut clients = [RedisClient::of_key(&node, &key), RedisClient::at(redis.1)];
+    let first_seed = std::env::var("CURFEW_TEST_SEED").map_or(0, |seed| {
+        seed.parse::<u64>().expect("CURFEW_TEST_SEED is a number")
+    });
+    for round in 0..ROUNDS {
+        let seed = first_seed.wrapping_add(round);
+        let mut clients = [RedisClient::log_in(ours, &key), RedisClient::open(theirs)];
         let mut templates = COMMANDS.to_vec();
-        if seed >= SEEDS / 2 {
+        if round >= ROUNDS / 2 {
             let plain = json!({"plain": {"patterns": ["?"]}});
-            node.post("/admin/v1/applications/shop/fields", &plain)
+            admin
+                .post("/admin/v1/applications/shop/fields", &plain)
                 .expect(200, "");
             clients[0].say("DEL a b c");
             templates.extend(COUNTERS);
@@ -252,18 +235,18 @@ fn random_commands_get_the_answers_of_redis() {
             },
             Vec::new(),
         );
-        for _ in 0..COMMANDS_PER_SEED {
+        for _ in 0..COMMANDS_PER_ROUND {
             let template = random.one_of(&templates);
             let words = random.words(template);
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let [ours, theirs] = clients.each_mut().map(|it| it.ask(&words));
+            let [ours, theirs] = clients.each_mut().map(|it| it.call(&words));
             sent.push(words.join(" "));
             let last = &sent[sent.len().saturating_sub(30)..];
             assert!(
                 are_alike(&ours, &theirs),
-                "seed {seed}: {ours:?}, but Redis {theirs:?}, after {last:#?}"
+                "CURFEW_TEST_SEED={first_seed}, round {round}: {ours:?}, but Redis {theirs:?}, after {last:#?}"
             );
         }
     }
-    stopper.stop().unwrap();
+    assert!(node.terminate().success());
 }

@@ -1,0 +1,5 @@
+//! Checks Curfew's output and behavior against other programs.
+
+mod openssl;
+mod promtool;
+mod redis_server;
