@@ -1,6 +1,6 @@
 //! A subscriber that counts in confirmations.
 
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::TestCluster;
 use crate::feed::FeedSubscriber;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl AckingSubscriber {
     /// Waits until the node has a lease that is younger than the stream. By then the node has told
     /// the leader about this verifier.
     pub fn wait_counted(&self) {
-        self.0.wait("a lease of after it began", PATIENCE, |told| {
+        self.0.wait("a lease of after it began", |told| {
             let mut beats = told
                 .iter()
                 .filter(|it| it.event == "heartbeat")
@@ -64,7 +64,7 @@ impl AckingSubscriber {
 
     /// Waits until the stream with this number has begun.
     pub fn wait_hello(&self, connection: u64) {
-        self.0.wait("a hello", PATIENCE, |told| {
+        self.0.wait("a hello", |told| {
             told.iter()
                 .any(|it| it.event == "hello" && it.connection >= connection)
                 .then_some(())

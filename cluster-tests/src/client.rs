@@ -5,13 +5,13 @@
 //! Each attempt is recorded separately.
 
 use crate::clock::now_us;
-use crate::cluster::PATIENCE;
 use crate::history::{HistoryLine, Operation, OperationOutcome, Recorder};
 use crate::http::{HttpAnswer, answer_of, http_client};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// The recorded code when the connection was refused, so that no node answered.
 const NOTHING_LISTENS: &str = "nothing_listens";
@@ -192,7 +192,7 @@ impl RecordingClient {
             key: key.to_owned(),
             everywhere: false,
             retries: true,
-            agent: http_client(PATIENCE),
+            agent: http_client(DEADLINE),
             recorder,
         }
     }
@@ -280,7 +280,6 @@ impl RecordingClient {
     pub fn start_surely(&self, node: u64, user: &str) -> StartedSession {
         crate::facts::wait_until(
             &format!("an acknowledged start at node {node}"),
-            PATIENCE,
             || match self.start(node, user) {
                 WriteOutcome::Done(it) => Ok(it),
                 other => Err(format!("{other:?}")),
@@ -383,7 +382,7 @@ impl RecordingClient {
     ) -> PendingRead {
         let body = credential.to_string();
         let (t0, to) = (now_us(), self.address(node).api);
-        let mut socket = TcpStream::connect_timeout(&to, PATIENCE)
+        let mut socket = TcpStream::connect_timeout(&to, DEADLINE)
             .expect("the kernel of a paused node still takes connections");
         let head = format!(
             "POST /v1/sessions/authenticate HTTP/1.1\r\nHost: {to}\r\nAuthorization: Bearer {}\r\nConnection: close",
@@ -517,7 +516,6 @@ impl RecordingClient {
     pub fn revoke_surely(&self, node: u64, session: &StartedSession) -> AckedRevocation {
         crate::facts::wait_until(
             &format!("an acknowledged revocation at node {node}"),
-            PATIENCE,
             || match self.revoke(node, session) {
                 WriteOutcome::Done(it) => Ok(it),
                 other => Err(format!("{other:?}")),
@@ -827,7 +825,7 @@ impl PendingRead {
         let mut text = String::new();
         let read = self
             .socket
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(DEADLINE))
             .and_then(|()| self.socket.read_to_string(&mut text));
         let seen = seen(match read {
             Ok(_) => parse(&text)

@@ -2,41 +2,43 @@
 //! fixed time.
 
 use crate::client::{ReadLevel, RecordingClient, WriteOutcome};
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::TestCluster;
 use crate::history::{Operation, OperationOutcome};
 use crate::{check, clock};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// How many threads read the sessions of the history at the end of a test.
 const CHECKS_AT_ONCE: usize = 8;
-/// How often a condition is checked.
+/// How often [`holds_for`] checks its condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(15);
 
-/// Calls `fact` until it returns a value.
-///
-/// # Panics
-/// When `within` has passed; the message names `what`.
+/// Calls `condition` until it returns a value, or panics after [`DEADLINE`].
 #[track_caller]
-pub fn wait_for<T>(what: &str, within: Duration, mut fact: impl FnMut() -> Option<T>) -> T {
-    let mut last = String::new();
-    try_for(within, || fact().ok_or_else(String::new), &mut last)
-        .unwrap_or_else(|| panic!("waited {within:?} in vain for: {what}"))
+pub fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
+    test_support::wait_until(what, condition)
 }
 
-/// Calls `fact` until it returns `Ok`. Its errors say what is still missing.
-///
-/// # Panics
-/// When `within` has passed; the message names `what` and the last thing that was missing.
+/// Calls `condition` until it returns `Ok`, or panics after [`DEADLINE`] with its last error.
 #[track_caller]
-pub fn wait_until<T>(what: &str, within: Duration, fact: impl FnMut() -> Result<T, String>) -> T {
-    let mut missing = String::new();
-    let found = try_for(within, fact, &mut missing);
-    found.unwrap_or_else(|| {
-        panic!("waited {within:?} in vain for: {what}; the last look said: {missing}")
-    })
+pub fn wait_until<T>(what: &str, condition: impl FnMut() -> Result<T, String>) -> T {
+    wait_until_within(what, DEADLINE, condition)
+}
+
+/// Like [`wait_until`], with a different time limit.
+#[track_caller]
+pub fn wait_until_within<T>(
+    what: &str,
+    limit: Duration,
+    condition: impl FnMut() -> Result<T, String>,
+) -> T {
+    match test_support::try_within(limit, condition) {
+        Ok(value) => value,
+        Err(last) => panic!("timed out after {limit:?} waiting for: {what}; last error: {last}"),
+    }
 }
 
 /// Checks repeatedly that `fact` stays true for `time`. Use it for something that must not happen.
@@ -48,24 +50,6 @@ pub fn holds_for(what: &str, time: Duration, mut fact: impl FnMut() -> bool) {
     let until = deadline(time);
     while clock::now_us() < until {
         assert!(fact(), "did not stay true: {what}");
-        clock::park(CHECK_INTERVAL);
-    }
-}
-
-fn try_for<T>(
-    within: Duration,
-    mut fact: impl FnMut() -> Result<T, String>,
-    missing: &mut String,
-) -> Option<T> {
-    let until = deadline(within);
-    loop {
-        match fact() {
-            Ok(found) => return Some(found),
-            Err(what) => *missing = what,
-        }
-        if clock::now_us() >= until {
-            return None;
-        }
         clock::park(CHECK_INTERVAL);
     }
 }
@@ -112,11 +96,9 @@ fn look_again(cluster: &TestCluster) {
             scope.spawn(move || {
                 let client = cluster.client("last look");
                 for (session, node) in share {
-                    wait_until(
-                        &format!("a last look at {session} at node {node}"),
-                        PATIENCE,
-                        || client.look(**node, session, ReadLevel::Strict),
-                    );
+                    wait_until(&format!("a last look at {session} at node {node}"), || {
+                        client.look(**node, session, ReadLevel::Strict)
+                    });
                 }
             });
         }
@@ -138,7 +120,7 @@ fn list_refused_users(cluster: &TestCluster) {
         .iter()
         .zip(nodes.iter().cycle())
     {
-        wait_until(&format!("the sessions of {user}"), PATIENCE, || {
+        wait_until(&format!("the sessions of {user}"), || {
             client.list(*node, user)
         });
     }
@@ -163,7 +145,7 @@ fn session_of(operation: Operation) -> Option<String> {
 /// When two nodes have different states at the same index, or do not reach the same index in time.
 #[track_caller]
 pub fn equal_digests(cluster: &TestCluster) {
-    let compared = wait_until("all nodes at the same applied index", PATIENCE, || {
+    let compared = wait_until("all nodes at the same applied index", || {
         let mut seen = Vec::new();
         for node in cluster.running() {
             let status = cluster
@@ -192,18 +174,16 @@ pub fn equal_digests(cluster: &TestCluster) {
 #[track_caller]
 pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
     let (path, mut may_be_done) = (format!("/admin/v1/cluster/members/{member}"), false);
-    wait_until(
-        &format!("node {member} is removed"),
-        PATIENCE,
-        || match client.admin(node, "DELETE", &path, None) {
+    wait_until(&format!("node {member} is removed"), || {
+        match client.admin(node, "DELETE", &path, None) {
             WriteOutcome::Done(_) => Ok(()),
             WriteOutcome::Refused(code) if may_be_done && code == "member_not_found" => Ok(()),
             other => {
                 may_be_done |= matches!(other, WriteOutcome::Unknown(_));
                 Err(format!("{other:?}"))
             }
-        },
-    );
+        }
+    });
 }
 
 /// The findings of a node about its cluster, or why it gives none.
@@ -228,7 +208,7 @@ pub fn has_finding(cluster: &TestCluster, node: u64, name: &str) -> bool {
 /// Waits until a node has the finding with this name.
 #[track_caller]
 pub fn finding_begins(cluster: &TestCluster, node: u64, name: &str) -> Value {
-    wait_until(&format!("node {node} finds {name}"), PATIENCE, || {
+    wait_until(&format!("node {node} finds {name}"), || {
         let all = findings(cluster, node)?;
         let found = all.iter().find(|it| it["name"] == name).cloned();
         found.ok_or_else(|| Value::from(all).to_string())
@@ -238,7 +218,7 @@ pub fn finding_begins(cluster: &TestCluster, node: u64, name: &str) -> Value {
 /// Waits until a node answers without the finding with this name.
 #[track_caller]
 pub fn finding_ends(cluster: &TestCluster, node: u64, name: &str) {
-    wait_until(&format!("{name} ends on node {node}"), PATIENCE, || {
+    wait_until(&format!("{name} ends on node {node}"), || {
         let found = findings(cluster, node)?
             .into_iter()
             .find(|it| it["name"] == name);

@@ -93,13 +93,8 @@ impl FeedSubscriber {
 
     /// Waits until `wanted` finds something in the events so far.
     #[track_caller]
-    pub fn wait<T>(
-        &self,
-        what: &str,
-        within: Duration,
-        wanted: impl Fn(&[ReceivedEvent]) -> Option<T>,
-    ) -> T {
-        crate::facts::wait_for(&format!("the feed tells {what}"), within, || {
+    pub fn wait<T>(&self, what: &str, wanted: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
+        crate::facts::wait_for(&format!("the feed tells {what}"), || {
             wanted(&lock(&self.shared.told))
         })
     }
@@ -108,15 +103,11 @@ impl FeedSubscriber {
     /// revocation, a heartbeat or another event has this index or a higher one.
     #[track_caller]
     pub fn wait_index(&self, index: u64) {
-        self.wait(
-            &format!("index {index}"),
-            crate::cluster::PATIENCE,
-            |told| {
-                told.iter()
-                    .any(|it| it.index() >= Some(index))
-                    .then_some(())
-            },
-        );
+        self.wait(&format!("index {index}"), |told| {
+            told.iter()
+                .any(|it| it.index() >= Some(index))
+                .then_some(())
+        });
     }
 
     /// Breaks the connection. The subscriber resumes at its next node.

@@ -4,7 +4,6 @@
 //! This needs root, the command `ip`, and `python3` to capture packets.
 
 use crate::binary;
-use crate::cluster::PATIENCE;
 use crate::facts::wait_until;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -184,7 +183,7 @@ impl NetworkMachines {
             &["-c", listen, &port(machine), file],
         );
         let process = binary::start(command.stdin(Stdio::null())).expect("python3 runs");
-        wait_until("the cable is watched", PATIENCE, || {
+        wait_until("the cable is watched", || {
             if into.exists() {
                 Ok(())
             } else {
@@ -219,7 +218,7 @@ impl NetworkMachines {
             answer.stdout.is_empty(),
             "a node answers a peer that speaks no TLS"
         );
-        let bytes = wait_until("the text in the clear is seen", PATIENCE, || {
+        let bytes = wait_until("the text in the clear is seen", || {
             let bytes = std::fs::read(&file).map_err(|error| error.to_string())?;
             if holds(&bytes, IN_THE_CLEAR) {
                 Ok(bytes)
@@ -441,7 +440,7 @@ fn ip(arguments: &[&str]) -> Result<(), String> {
 
 /// Makes an invitation for `uses` nodes, on machine 1.
 pub fn invitation(machines: &NetworkMachines, uses: u64) -> String {
-    wait_until("machine 1 invites", PATIENCE, || {
+    wait_until("machine 1 invites", || {
         let invited = machines.curfew(1, &["cluster", "invite", "--uses", &uses.to_string()]);
         if invited.status.success() {
             Ok(String::from_utf8_lossy(&invited.stdout).trim().to_owned())
@@ -463,7 +462,7 @@ pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, Stri
 
 /// Waits until the leader reaches a node.
 pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
-    wait_until(&format!("node {node} is reachable"), PATIENCE, || {
+    wait_until(&format!("node {node} is reachable"), || {
         let members = machines.members(machine)?;
         let is_there = members.iter().any(|member| {
             member["node_id"] == node && member["reachable"] == true && member["lag_ms"].is_u64()
@@ -478,12 +477,8 @@ pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
 
 /// Waits until the log of a machine contains `what`.
 pub fn said(machines: &NetworkMachines, machine: u64, what: &str) {
-    wait_until(
-        &format!("machine {machine} says {what:?}"),
-        PATIENCE,
-        || {
-            let log = machines.log(machine);
-            if log.contains(what) { Ok(()) } else { Err(log) }
-        },
-    );
+    wait_until(&format!("machine {machine} says {what:?}"), || {
+        let log = machines.log(machine);
+        if log.contains(what) { Ok(()) } else { Err(log) }
+    });
 }

@@ -2,8 +2,8 @@
 //! first lines of output say where it listens. At the end, all of its output is searched for
 //! secrets.
 
-use crate::cluster::{PATIENCE, TestCluster};
-use crate::facts::{wait_for, wait_until};
+use crate::cluster::TestCluster;
+use crate::facts::wait_for;
 use crate::http::{HttpAnswer, answer_of, http_client};
 use crate::secrets::SeenSecrets;
 use rustix::process::Signal;
@@ -11,8 +11,8 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::Duration;
 use tempfile::TempDir;
+use test_support::DEADLINE;
 
 /// A running program; killed when it is dropped.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl ServiceProcess {
             .stdout(to);
         let process = crate::binary::start(&mut command)
             .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
-        let address = wait_for(&format!("{name} says where it listens"), PATIENCE, || {
+        let address = wait_for(&format!("{name} says where it listens"), || {
             address_in(&std::fs::read_to_string(&log).ok()?)
         });
         let secrets = cluster.recorder().secrets.clone();
@@ -65,7 +65,7 @@ impl ServiceProcess {
             folder,
             address,
             secrets,
-            agent: http_client(PATIENCE),
+            agent: http_client(DEADLINE),
         }
     }
 
@@ -112,13 +112,8 @@ impl ServiceProcess {
 
     /// Repeats `ask` until the reply has this verdict.
     #[track_caller]
-    pub fn wait(
-        &self,
-        verdict: &str,
-        within: Duration,
-        mut ask: impl FnMut(&Self) -> HttpAnswer,
-    ) -> HttpAnswer {
-        wait_until(&format!("{} answers {verdict}", self.name), within, || {
+    pub fn wait(&self, verdict: &str, mut ask: impl FnMut(&Self) -> HttpAnswer) -> HttpAnswer {
+        crate::facts::wait_until(&format!("{} answers {verdict}", self.name), || {
             let reply = ask(self);
             if reply.verdict() == verdict {
                 Ok(reply)
@@ -129,13 +124,10 @@ impl ServiceProcess {
     }
 
     /// Sends SIGTERM, and waits until the program has ended.
-    ///
-    /// # Panics
-    /// When it takes longer than `within`.
     #[track_caller]
-    pub fn terminate(&mut self, within: Duration) -> ExitStatus {
+    pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        wait_for(&format!("the end of {}", self.name), within, || {
+        crate::facts::wait_for(&format!("the end of {}", self.name), || {
             self.process.try_wait().expect("a child can be waited for")
         })
     }

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Error, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// One event of the stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,7 +28,7 @@ impl EventStream {
         key: &str,
         last_event_id: Option<&str>,
     ) -> Result<(Self, TcpStream)> {
-        let socket = TcpStream::connect_timeout(&to, crate::cluster::PATIENCE)?;
+        let socket = TcpStream::connect_timeout(&to, DEADLINE)?;
         Self::open_on(socket, target, key, last_event_id)
     }
 

@@ -13,4 +13,4 @@ pub use ports::{connect, free_address, free_ports};
 pub use process::{Process, clean_command};
 pub use serve::ServeProcess;
 pub use skip::{is_forbidden, skip, skip_unless_installed, wycheproof};
-pub use wait::{Condition, DEADLINE, try_until, wait_until};
+pub use wait::{Condition, DEADLINE, try_until, try_within, wait_until};

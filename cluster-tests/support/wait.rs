@@ -62,11 +62,22 @@ pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::
 ///
 /// # Errors
 /// The last error, after [`DEADLINE`].
-pub fn try_until<T, E>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub fn try_until<T, E>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    try_within(DEADLINE, attempt)
+}
+
+/// Like [`try_until`], with a different time limit.
+///
+/// # Errors
+/// The last error, after `limit`.
+pub fn try_within<T, E>(
+    limit: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let start = Instant::now();
     loop {
         let result = attempt();
-        if result.is_ok() || start.elapsed() >= DEADLINE {
+        if result.is_ok() || start.elapsed() >= limit {
             return result;
         }
         std::thread::sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX));

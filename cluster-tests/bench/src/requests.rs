@@ -1,7 +1,6 @@
 //! The HTTP requests that the benchmark sends to a node.
 
 use super::{NoFigure, crowd};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_for;
 use cluster_tests::load::wire::{Wire, WireReply, post};
 use serde_json::{Value, json};
@@ -76,11 +75,9 @@ pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFi
 
 /// Repeats the request while the node is overloaded. This is only for requests that are not timed.
 fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
-    let reply = wait_for("a status other than 503", PATIENCE, || {
-        match wire.ask(request) {
-            Ok(reply) if reply.status == 503 => None,
-            other => Some(other),
-        }
+    let reply = wait_for("a status other than 503", || match wire.ask(request) {
+        Ok(reply) if reply.status == 503 => None,
+        other => Some(other),
     });
     require_success(reply?)
 }

@@ -6,7 +6,7 @@ use super::faults::NodeFault;
 use super::page::example;
 use super::{ExampleResult, ExampleRun, Running, fetched_program, installed, whole_nginx, write};
 use cluster_tests::clock;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::http::{answer_of, http_client};
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
+use test_support::DEADLINE;
 use test_support::free_address;
 
 pub(crate) const ALL: &[(&str, ExampleRun)] = &[
@@ -95,7 +96,7 @@ fn loses_none(
     balancer: &mut Command,
 ) -> Result<(), ExampleResult> {
     let _balancer = Running::start(balancer.stdout(Stdio::null()))?;
-    wait_until("the balancer answers", PATIENCE, || start(cluster, at));
+    wait_until("the balancer answers", || start(cluster, at));
     let mut lost = BTreeMap::new();
     for _ in 0..LEADERS {
         for why in starts_while_a_leader_dies(cluster, at) {
@@ -201,7 +202,7 @@ fn ask(
     body: &Value,
     expected: u16,
 ) -> Result<(), String> {
-    let agent = http_client(PATIENCE);
+    let agent = http_client(DEADLINE);
     let request = agent
         .post(format!("http://{at}{path}"))
         .header("Authorization", format!("Bearer {}", cluster.root_key()));

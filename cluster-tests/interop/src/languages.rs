@@ -4,7 +4,7 @@ use super::page::{code, example};
 use super::{
     ExampleResult, ExampleRun, GO_PACKAGES, Running, api_key, fetched, installed, printed_by, write,
 };
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use serde_json::json;
 use std::fs::File;
@@ -150,7 +150,7 @@ fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
         .stdout(output);
     let _follower = Running::start(&mut command)?;
     let client = cluster.client("interop");
-    wait_until("the program tells of a revocation", PATIENCE, || {
+    wait_until("the program tells of a revocation", || {
         client.revoke_surely(2, &client.start_surely(1, USER));
         let said = std::fs::read_to_string(&told).unwrap_or_default();
         if said.lines().next() == Some("session ada") {

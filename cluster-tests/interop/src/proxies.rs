@@ -7,7 +7,7 @@ use super::{
     write,
 };
 use cluster_tests::clock;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::http::{HttpAnswer, answer_of, http_client};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -15,6 +15,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use test_support::DEADLINE;
 use test_support::free_address;
 
 pub(crate) const ALL: &[(&str, ExampleRun)] = &[
@@ -253,7 +254,7 @@ fn send(
     path: &str,
     cookie: Option<&str>,
 ) -> Result<HttpAnswer, String> {
-    let agent = http_client(2 * PATIENCE);
+    let agent = http_client(2 * DEADLINE);
     let request = ureq::http::Request::builder()
         .method(method)
         .uri(format!("http://{at}{path}"));
@@ -276,7 +277,7 @@ fn guards(
 ) -> Result<(), ExampleResult> {
     let client = cluster.client("interop");
     let session = client.start_surely(1, "ada");
-    wait_until("the proxy answers", PATIENCE, || {
+    wait_until("the proxy answers", || {
         match send(at, "GET", "/app", Some(&session.token)) {
             // Some proxies listen before they have read their routes, and answer 404 until then.
             Ok(HttpAnswer {
@@ -351,7 +352,7 @@ fn guards(
     }
 
     client.revoke_surely(1, &session);
-    wait_until("a revoked session is refused", PATIENCE, || {
+    wait_until("a revoked session is refused", || {
         match send(at, "GET", "/app", Some(&session.token)) {
             Ok(HttpAnswer { status: 401, .. }) => Ok(()),
             other => Err(format!("{other:?}")),

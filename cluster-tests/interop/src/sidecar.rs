@@ -8,13 +8,14 @@ use super::{
     write,
 };
 use cluster_tests::binary;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::http::{answer_of, http_client};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use test_support::DEADLINE;
 use test_support::free_address;
 
 pub(crate) const ALL: &[(&str, ExampleRun)] =
@@ -97,7 +98,7 @@ fn guards(
     let _proxy = Running::start(proxy.stdout(Stdio::null()))?;
 
     let becomes = |what: &str, jwt: &str, wanted: (u16, Option<&str>)| {
-        wait_until(what, PATIENCE, || match get(at, jwt)? {
+        wait_until(what, || match get(at, jwt)? {
             (status, user)
                 if status == wanted.0 && wanted.1.is_none_or(|wanted| wanted == user) =>
             {
@@ -124,7 +125,7 @@ fn guards(
 /// Sends a request with a JWT and a forged user name. Returns the status and the user name that the
 /// application got.
 fn get(at: SocketAddr, jwt: &str) -> Result<(u16, String), String> {
-    let agent = http_client(PATIENCE);
+    let agent = http_client(DEADLINE);
     let request = agent
         .get(format!("http://{at}/app"))
         .header("Authorization", format!("Bearer {jwt}"))

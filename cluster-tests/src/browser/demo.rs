@@ -2,7 +2,6 @@
 
 use crate::binary::{self, without_settings};
 use crate::browser::Browser;
-use crate::cluster::PATIENCE;
 use crate::facts::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Value, json};
@@ -53,7 +52,7 @@ impl DemoProcess {
         // group.
         let process = binary::start(command.process_group(0)).expect("the demo can be started");
         let mut demo = Self { process, home };
-        let addresses = wait_until("the demo prints two addresses", PATIENCE * 3, || {
+        let addresses = wait_until("the demo prints two addresses", || {
             let said = std::fs::read_to_string(&said).unwrap_or_default();
             assert!(
                 demo.process.try_wait().expect("it is our child").is_none(),
@@ -80,7 +79,7 @@ impl DemoProcess {
     #[track_caller]
     pub fn interrupt(mut self) {
         kill_process_group(self.group(), Signal::INT).expect("the demo runs");
-        let ended = wait_for("the end of the demo", PATIENCE, || {
+        let ended = wait_for("the end of the demo", || {
             self.process.try_wait().expect("it is our child")
         });
         assert!(ended.success(), "the demo failed: {ended}");
@@ -125,7 +124,7 @@ impl DemoPage<'_> {
     /// logout can fail. The page then offers it again.
     #[track_caller]
     pub fn completes_step(self, label: &str) {
-        wait_for(&format!("the end of {label:?}"), PATIENCE, || {
+        wait_for(&format!("the end of {label:?}"), || {
             self.takes_step(label);
             let next = self.shows("body:not(.acting) #go:not([aria-disabled])", "");
             (next != label).then_some(())
@@ -147,7 +146,7 @@ impl DemoPage<'_> {
     /// Waits until an element has this text in it, and returns all its text.
     #[track_caller]
     pub fn shows(self, selector: &str, text: &str) -> String {
-        wait_until(&format!("{selector} shows {text:?}"), PATIENCE, || {
+        wait_until(&format!("{selector} shows {text:?}"), || {
             let shown = self.0.run(&format!(
                 "return document.querySelector({})?.innerText",
                 json!(selector)
@@ -175,7 +174,7 @@ impl DemoPage<'_> {
     /// presses again, as a visitor would.
     #[track_caller]
     fn uses(self, button: &str, label: &str, press: impl Fn()) {
-        wait_for(&format!("a press of {label:?}"), PATIENCE, || {
+        wait_for(&format!("a press of {label:?}"), || {
             self.shows(
                 &format!("body:not(.acting) {button}:not([aria-disabled])"),
                 label,

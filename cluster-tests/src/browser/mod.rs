@@ -10,11 +10,8 @@ use crate::http::{answer_of, http_client};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 use tempfile::TempDir;
-
-/// The time limit of each step. A browser starts slowly on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use test_support::DEADLINE;
 
 /// A browser with a profile of its own. Dropping it ends it.
 #[derive(Debug)]
@@ -69,7 +66,7 @@ impl Browser {
         );
         let mut browser = Self {
             driver,
-            agent: http_client(PATIENCE),
+            agent: http_client(DEADLINE),
             at,
             _profile: profile,
         };
@@ -136,7 +133,7 @@ impl Browser {
     #[track_caller]
     pub fn turns(&self) {
         let here = self.look("/window").expect("a window");
-        let other = wait_until("another window", PATIENCE, || {
+        let other = wait_until("another window", || {
             let all = self.look("/window/handles")?;
             all.as_array()
                 .into_iter()
@@ -187,7 +184,7 @@ impl Browser {
     /// Waits until the page shows this text.
     #[track_caller]
     pub fn sees(&self, text: &str) {
-        wait_until(&format!("the page shows {text:?}"), PATIENCE, || {
+        wait_until(&format!("the page shows {text:?}"), || {
             let shown = self.run("return document.body.innerText");
             shown
                 .as_str()
@@ -203,7 +200,7 @@ impl Browser {
         let script = format!(
             "return Boolean({expression}) || `${{location.hash}}: ${{document.body.innerText}}`"
         );
-        wait_until(expression, PATIENCE, || match self.run(&script) {
+        wait_until(expression, || match self.run(&script) {
             Value::Bool(true) => Ok(()),
             shown => Err(shown.to_string()),
         });
@@ -263,7 +260,7 @@ impl Browser {
 
     #[track_caller]
     fn element(&self, xpath: &str) -> String {
-        wait_until(xpath, PATIENCE, || {
+        wait_until(xpath, || {
             let found = self.ask("/element", &json!({"using": "xpath", "value": xpath}))?;
             let id = found
                 .as_object()

@@ -25,15 +25,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Mutex;
-use std::time::Duration;
 
 /// Settings under which nodes keep their leader and stay fresh beside a browser, which uses all
 /// processors for seconds.
 pub const PATIENT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
-
-/// The limit for every wait and request. It only catches hangs.
-pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The nodes, their links, and the history of their clients.
 #[derive(Debug)]
@@ -113,20 +109,14 @@ impl TestCluster {
     }
 
     /// Sends SIGTERM, and waits until the process has ended.
-    ///
-    /// # Panics
-    /// When it takes longer than `within`.
-    pub fn terminate(&self, id: u64, within: Duration) -> ExitStatus {
+    pub fn terminate(&self, id: u64) -> ExitStatus {
         self.with(id, NodeProcess::terminate);
-        self.exit(id, within)
+        self.exit(id)
     }
 
     /// Waits until the process has ended by itself.
-    ///
-    /// # Panics
-    /// When it takes longer than `within`.
-    pub fn exit(&self, id: u64, within: Duration) -> ExitStatus {
-        crate::facts::wait_for(&format!("the end of node {id}"), within, || {
+    pub fn exit(&self, id: u64) -> ExitStatus {
+        crate::facts::wait_for(&format!("the end of node {id}"), || {
             self.with(id, NodeProcess::exited)
         })
     }
@@ -409,9 +399,7 @@ impl TestCluster {
     /// Waits until every running node names the same running leader.
     #[track_caller]
     pub fn wait_leader(&self) -> u64 {
-        crate::facts::wait_for("a leader that every running node names", PATIENCE, || {
-            self.leader()
-        })
+        crate::facts::wait_for("a leader that every running node names", || self.leader())
     }
 
     /// A running node that is not the leader.
@@ -435,34 +423,30 @@ impl TestCluster {
     /// the leader.
     #[track_caller]
     pub fn fresh(&self, nodes: &[u64]) -> u64 {
-        wait_until(
-            &format!("nodes {nodes:?} fresh under one leader"),
-            PATIENCE,
-            || {
-                for id in nodes {
-                    let answer = self.readyz(*id).ok_or_else(|| {
-                        format!("node {id} gives no /readyz{}", self.last_words(*id))
-                    })?;
-                    if answer.status != 200 {
-                        return Err(format!(
-                            "node {id}: /readyz is {} {}",
-                            answer.status, answer.text
-                        ));
-                    }
-                    if !self.status(*id).is_some_and(|it| it.node.fresh) {
-                        return Err(format!("node {id} is not fresh"));
-                    }
+        wait_until(&format!("nodes {nodes:?} fresh under one leader"), || {
+            for id in nodes {
+                let answer = self
+                    .readyz(*id)
+                    .ok_or_else(|| format!("node {id} gives no /readyz{}", self.last_words(*id)))?;
+                if answer.status != 200 {
+                    return Err(format!(
+                        "node {id}: /readyz is {} {}",
+                        answer.status, answer.text
+                    ));
                 }
-                self.leader_among(nodes)
-                    .ok_or_else(|| "they do not agree on a leader".to_owned())
-            },
-        )
+                if !self.status(*id).is_some_and(|it| it.node.fresh) {
+                    return Err(format!("node {id} is not fresh"));
+                }
+            }
+            self.leader_among(nodes)
+                .ok_or_else(|| "they do not agree on a leader".to_owned())
+        })
     }
 
     /// Waits until a node has applied `index`.
     #[track_caller]
     pub fn applied(&self, id: u64, index: u64) {
-        wait_until(&format!("node {id} has applied {index}"), PATIENCE, || {
+        wait_until(&format!("node {id} has applied {index}"), || {
             let at = self.status(id).ok_or("no status")?.node.applied_index;
             if at.is_some_and(|it| it >= index) {
                 Ok(())

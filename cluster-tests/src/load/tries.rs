@@ -7,7 +7,7 @@
 
 use crate::client::{ReadLevel, RecordingClient, StartedSession};
 use crate::clock::{now_us, park};
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::TestCluster;
 use crate::facts::wait_for;
 use crate::history::{HistoryLine, Operation, OperationOutcome};
 use crate::load::beside;
@@ -141,7 +141,7 @@ pub fn with_readers<T>(
 pub fn wait_asked_for(cluster: &TestCluster, readers: &[impl AsRef<str>], time: Duration) {
     let until_us = now_us() + time.as_micros() as u64;
     for reader in readers.iter().map(AsRef::as_ref) {
-        wait_for(&format!("{reader} asks"), time + PATIENCE, || {
+        wait_for(&format!("{reader} asks"), || {
             cluster
                 .recorder()
                 .last_began_us(reader)

@@ -1,10 +1,9 @@
 //! Sends prepared requests over a connection that stays open, so that the client adds as little as
 //! possible to the measured time.
 
-use crate::cluster::PATIENCE;
 use std::io::{BufRead as _, BufReader, Error, ErrorKind, Read as _, Result, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use test_support::DEADLINE;
 
 /// The largest accepted response, bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -56,10 +55,10 @@ impl Wire {
     /// # Errors
     /// When the connection cannot be opened.
     pub fn open(to: SocketAddr) -> Result<Self> {
-        let socket = TcpStream::connect_timeout(&to, PATIENCE)?;
+        let socket = TcpStream::connect_timeout(&to, DEADLINE)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(DEADLINE))?;
+        socket.set_write_timeout(Some(DEADLINE))?;
         Ok(Self {
             socket: BufReader::new(socket),
         })

@@ -2,7 +2,6 @@
 
 use super::server::Server;
 use super::unix_seconds;
-use crate::cluster::PATIENCE;
 use crate::http::{HttpAnswer, answer_of, http_client};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
@@ -10,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use test_support::DEADLINE;
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 const ACCOUNT_DISABLED: &str =
@@ -200,6 +200,6 @@ impl MockProvider {
 }
 
 fn post(url: &str, content_type: &str, body: &str) -> Result<HttpAnswer, String> {
-    let request = http_client(PATIENCE).post(url).content_type(content_type);
+    let request = http_client(DEADLINE).post(url).content_type(content_type);
     answer_of(request.send(body)).map_err(|error| error.to_string())
 }

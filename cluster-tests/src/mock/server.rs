@@ -1,11 +1,11 @@
 //! An HTTP server that takes one request on each connection, and one connection after the other.
 
-use crate::cluster::PATIENCE;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use test_support::DEADLINE;
 
 pub(super) struct Request {
     pub(super) path: String,
@@ -57,7 +57,7 @@ impl Drop for Server {
 }
 
 fn serve(mut stream: &TcpStream, handler: impl FnOnce(Request) -> Response) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(DEADLINE))?;
     let Some((status, body)) = handler(read_request(stream)?) else {
         return Ok(());
     };

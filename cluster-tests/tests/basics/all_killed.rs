@@ -6,7 +6,6 @@
 //!    every acknowledged write, in its order.
 
 use cluster_tests::chance::Chance;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, OperationOutcome};
@@ -26,7 +25,7 @@ fn all_killed_and_restarted() {
             4,
             &[1, 2, 3],
             || {
-                wait_for("enough acknowledged writes", PATIENCE, || {
+                wait_for("enough acknowledged writes", || {
                     (done(&cluster.recorder().lines()) >= WRITES * round).then_some(())
                 });
                 (1..=3).for_each(|node| cluster.kill(node));

@@ -9,7 +9,6 @@ mod common;
 mod start_anywhere;
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::verifier::kid_of;
@@ -114,7 +113,6 @@ fn wait_for_result(
 ) {
     wait_until(
         &format!("the verifier returns {expected:?}"),
-        PATIENCE,
         || match verifier.try_it(session) {
             result if result == *expected => Ok(()),
             other => Err(format!("{other:?}")),

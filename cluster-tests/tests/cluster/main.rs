@@ -22,7 +22,7 @@ mod tools;
 mod verifiers;
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession, WriteOutcome};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use serde_json::{Value, json};
 
@@ -57,7 +57,6 @@ fn snapshot_and_purge(cluster: &TestCluster, nodes: &[u64]) -> u64 {
             .done("a snapshot");
         wait_until(
             &format!("node {node} has given up its log up to {reached}"),
-            PATIENCE,
             || {
                 let purged = cluster.metric(*node, "curfew_raft_purged_index");
                 if purged >= reached as f64 {
@@ -75,7 +74,7 @@ fn snapshot_and_purge(cluster: &TestCluster, nodes: &[u64]) -> u64 {
 #[track_caller]
 fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
     let client = cluster.client("members");
-    wait_until(&format!("node {id} is added"), PATIENCE, || {
+    wait_until(&format!("node {id} is added"), || {
         let body = json!({"node_id": id, "peer": cluster.peer(id), "api": cluster.api(id)});
         match client.admin(leader, "POST", "/admin/v1/cluster/members", Some(&body)) {
             WriteOutcome::Done(_) => Ok(()),
@@ -90,7 +89,6 @@ fn change_policy(cluster: &TestCluster, node: u64, change: &Value) -> String {
     let client = cluster.client("policy");
     wait_until(
         &format!("the policy is changed by {change}"),
-        PATIENCE,
         || match client.admin(node, "PUT", "/admin/v1/policy", Some(change)) {
             WriteOutcome::Done(answer) => answer
                 .position

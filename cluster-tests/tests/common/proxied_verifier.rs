@@ -2,7 +2,7 @@
 
 use cluster_tests::client::{StartedSession, WriteOutcome};
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::history::{HistoryLine, Operation, OperationOutcome};
 use cluster_tests::load::tries::{CredentialReader, NOT_A_NODE};
@@ -69,7 +69,7 @@ impl<'a> ProxiedVerifier<'a> {
     /// Waits until the verifier is fresh and has keys.
     #[track_caller]
     pub(crate) fn fresh(&self) {
-        wait_until(&format!("{} is fresh", self.name), PATIENCE, || {
+        wait_until(&format!("{} is fresh", self.name), || {
             let status = self.status();
             if status.fresh && status.keys > 0 {
                 Ok(())
@@ -135,7 +135,7 @@ impl<'a> ProxiedVerifier<'a> {
 fn key(cluster: &TestCluster, name: &str) -> String {
     let client = cluster.client("keys for verifiers");
     let body = json!({"name": name, "scopes": ["revocations:read"]});
-    let made = wait_until(&format!("a key for {name}"), PATIENCE, || {
+    let made = wait_until(&format!("a key for {name}"), || {
         match client.admin(1, "POST", "/admin/v1/api-keys", Some(&body)) {
             WriteOutcome::Done(answer) => Ok(answer),
             other => Err(format!("{other:?}")),

@@ -3,7 +3,6 @@
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use serde_json::json;
@@ -39,9 +38,7 @@ fn streams_of_a_revoked_api_key_end_within_a_second() {
     let key = key.done("a new API key");
     let _streams = [1, 2, 3].map(|node| {
         let stream = cluster.follow_with_key(node, &key.text_of("/key"));
-        stream.wait("the first event", PATIENCE, |events| {
-            events.first().map(drop)
-        });
+        stream.wait("the first event", |events| events.first().map(drop));
         stream
     });
 
@@ -67,7 +64,7 @@ fn accepted_clock_step_applies_within_a_second() {
     cluster.start(1);
     cluster.all_fresh();
     cluster.step_wall_clock(1, 0);
-    wait_for("the node detects the step", PATIENCE, || {
+    wait_for("the node detects the step", || {
         is_clock_wrong().then_some(())
     });
 
@@ -93,7 +90,7 @@ fn assert_confirmed_in_time(client: &RecordingClient, node: u64) {
 #[track_caller]
 fn assert_within(limit_ms: u64, what: &str, condition: impl Fn() -> bool) {
     let began = now_us();
-    wait_for(what, PATIENCE, || condition().then_some(()));
+    wait_for(what, || condition().then_some(()));
     let elapsed_ms = (now_us() - began) / 1_000;
     assert!(elapsed_ms <= limit_ms, "{what} only after {elapsed_ms} ms");
 }

@@ -25,7 +25,12 @@ fn drain_ends_with_zero_in_time() {
         for _ in 0..2 {
             let leader = cluster.wait_leader();
             let asked = now_us();
-            let status = cluster.terminate(leader, Duration::from_secs(10));
+            let status = cluster.terminate(leader);
+            let elapsed = Duration::from_micros(now_us() - asked);
+            assert!(
+                elapsed <= Duration::from_secs(10),
+                "node {leader} took {elapsed:?}"
+            );
             assert_eq!(
                 status.code(),
                 Some(0),

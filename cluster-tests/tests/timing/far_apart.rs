@@ -11,7 +11,7 @@
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -49,7 +49,7 @@ fn far_nodes_keep_their_leader() {
         assert!(measured >= Some(least_us), "{members}");
     }
 
-    wait_for("a better placed leader", PATIENCE, || {
+    wait_for("a better placed leader", || {
         cluster.leader().filter(|id| *id != 1)
     });
     let leader = cluster.all_fresh();

@@ -12,7 +12,7 @@
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock;
 use cluster_tests::cluster::ClusterPlan;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,7 +88,7 @@ fn wide_revocation_makes_no_node_stale() {
             assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
         }
         // Once all endings are written, there are as many tombstones as there were sessions.
-        wait_until("the keeper has written every ending", PATIENCE, || {
+        wait_until("the keeper has written every ending", || {
             let tombstones = cluster.metric(leader, "curfew_sessions_tombstones");
             if tombstones >= SESSIONS as f64 {
                 Ok(())

@@ -14,7 +14,6 @@
 
 use cluster_tests::binary;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use cluster_tests::machines::{said, voters};
@@ -44,7 +43,7 @@ fn three_commands_make_a_cluster() {
 
     let third = now_us();
     machines.join(3, &invitation, "");
-    wait_until("all three vote", ALL_VOTE_MAX, || {
+    cluster_tests::facts::wait_until_within("all three vote", ALL_VOTE_MAX, || {
         match voters(&machines, 1) {
             Ok(voters) if voters == [1, 2, 3] => Ok(()),
             other => Err(format!("{other:?}\n{}", machines.log(3))),
@@ -81,7 +80,7 @@ fn three_commands_make_a_cluster() {
     cluster_tests::machines::reachable(&machines, 1, 2);
     machines.share_root_key(3);
     machines.stop(1);
-    wait_until("the other two go on", PATIENCE, || {
+    wait_until("the other two go on", || {
         let started = machines.curfew(3, &["session", "start", "ada"]);
         if started.status.success() {
             Ok(())

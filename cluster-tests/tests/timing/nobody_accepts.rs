@@ -17,7 +17,7 @@ use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient, Started
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::ClusterPlan;
 use cluster_tests::cluster::PRODUCTION_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::history::OperationOutcome;
 use cluster_tests::lateness::Lateness;
@@ -259,7 +259,7 @@ fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[Star
 /// `since`.
 #[track_caller]
 fn all_accept(cluster: &TestCluster, names: &[String], sessions: &[StartedSession], since: u64) {
-    wait_until("everybody accepts what is good", PATIENCE, || {
+    wait_until("everybody accepts what is good", || {
         let lines: Vec<_> = cluster
             .recorder()
             .lines()

@@ -6,7 +6,6 @@ use crate::line::{Line, Unit};
 use crate::nodes::Nodes;
 use crate::rounds::Bench;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::mock::MockProvider;
 use serde_json::json;
 
@@ -49,7 +48,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
             MockProvider::push_logout(&nodes.api(follower), SHOP, &token)
                 .map_err(NoFigure::because)?;
             let heard_us = feeds.iter().map(|feed| {
-                feed.wait("the revocation", PATIENCE, |events| {
+                feed.wait("the revocation", |events| {
                     Some(events.iter().rfind(|it| it.data.contains(&user))?.at)
                 })
             });

@@ -8,7 +8,6 @@ use crate::requests::NodeApi;
 use crate::rounds::{Bench, ms_since};
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::{now_us, park};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::proxy::LinkState;
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ fn lines(bench: &Bench<'_>, nodes: &Nodes, round_trip_ms: u64) -> [Line; 3] {
         reads.push(times_ms[READS / 2]);
 
         let acked_us = client.revoke_surely(leader, &session).t1;
-        let heard_us = stream.wait("the revocation", PATIENCE, |events| {
+        let heard_us = stream.wait("the revocation", |events| {
             let event = events.iter().find(|it| it.event == "revocation")?;
             Some(event.at)
         });

@@ -10,9 +10,7 @@ use crate::rounds::{Bench, ms_since};
 use crate::session_store::{DATA_BYTES, SessionStore};
 use cluster_tests::clock::now_us;
 use cluster_tests::facts::wait_for;
-use std::time::Duration;
 
-const RESTART_WITHIN: Duration = Duration::from_secs(120);
 /// The default of the policy's `visitors_max`. The sessions with data have no user.
 const VISITORS_MAX: u64 = 1_000_000;
 
@@ -51,10 +49,10 @@ pub(super) fn memory(bench: &Bench<'_>, node: &FullNode) -> Result<Vec<Line>, No
 }
 
 fn restart_ms(nodes: &Nodes) -> f64 {
-    nodes.terminate(1, RESTART_WITHIN);
+    nodes.terminate(1);
     let began_us = now_us();
     nodes.start(1);
-    wait_for("a ready node", RESTART_WITHIN, || {
+    wait_for("a ready node", || {
         nodes.readyz(1).filter(|it| it.status == 200)
     });
     ms_since(began_us)

@@ -35,6 +35,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// The number of nodes.
 pub const NODES: u64 = 3;
@@ -112,7 +113,7 @@ fn policy_changes() -> Value {
 /// Returns the whole policy after the changes.
 fn change_policy(cluster: &TestCluster, changes: &Value) -> Value {
     let client = cluster.client("policy");
-    let changed = retry(cluster_tests::cluster::PATIENCE, |_| {
+    let changed = retry(DEADLINE, |_| {
         expect_status(
             200,
             client.ask_admin(1, "PATCH", "/admin/v1/policy", Some(changes)),

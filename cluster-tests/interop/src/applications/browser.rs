@@ -1,9 +1,9 @@
 //! A browser as far as an application with sessions sees one: it keeps cookies.
 
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http::{answer_of, http_client};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use test_support::DEADLINE;
 
 /// The cookies of a user. A clone is another window that has opened the same pages so far.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ impl CookieBrowser {
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
-        let request = http_client(PATIENCE)
+        let request = http_client(DEADLINE)
             .get(format!("http://{}{path}", self.application))
             .header("Cookie", cookies.join("; "));
         let page = answer_of(request.call()).map_err(|error| format!("{path}: {error}"))?;

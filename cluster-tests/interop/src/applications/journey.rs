@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_tests::binary::{self, without_settings};
 use cluster_tests::clock;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -65,7 +65,7 @@ impl Journey<'_> {
     /// Checks each promise of `docs/use/redis.md` about the end of a session.
     pub(super) fn run(&self) -> Result<(), String> {
         let mut browser = CookieBrowser::new(self.listen);
-        wait_until("the application answers", PATIENCE, || browser.open("/"));
+        wait_until("the application answers", || browser.open("/"));
         expect(&browser.open("/")?, "visits=2 user=", "a second visit")?;
         self.log_in(&mut browser)?;
         let (before, after) = (browser.open("/")?, browser.open("/")?);
@@ -232,7 +232,7 @@ impl Journey<'_> {
                 let _ = late.open(&format!("{}={late_ms}", page.path));
                 late
             });
-            wait_until(&format!("{page:?} waits"), PATIENCE, || {
+            wait_until(&format!("{page:?} waits"), || {
                 (sent() > before).then_some(()).ok_or_else(String::new)
             });
             meanwhile()?;
@@ -246,7 +246,7 @@ impl Journey<'_> {
     fn shows_dropped_save(&self, listed: &str) -> Result<(), String> {
         let id = listed.split_whitespace().find(|it| it.starts_with("ses_"));
         let id = id.ok_or_else(|| format!("no session in {listed}"))?;
-        wait_until("the dropped save is shown", PATIENCE, || {
+        wait_until("the dropped save is shown", || {
             let said = self.curfew(1, &["why", id]).unwrap_or_else(|said| said);
             said.contains("dropped, the last").then_some(()).ok_or(said)
         });

@@ -4,7 +4,7 @@ use super::browser::CookieBrowser;
 use super::{Application, Route, programs, read};
 use crate::{ExampleResult, create_api_key};
 use cluster_tests::binary;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_for;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
@@ -103,7 +103,7 @@ impl ApplicationServer {
         let process = binary::start(&mut command)
             .map_err(|error| ExampleResult::Failed(error.to_string()))?;
         let mut server = Self { process, listen };
-        let listens = wait_for("the application listens or ends", PATIENCE, || {
+        let listens = wait_for("the application listens or ends", || {
             let has_ended = server.process.try_wait().is_ok_and(|it| it.is_some());
             (has_ended || TcpStream::connect(listen).is_ok()).then_some(!has_ended)
         });

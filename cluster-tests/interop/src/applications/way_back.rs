@@ -4,7 +4,7 @@ use super::catalog::EXPRESS;
 use super::programs::{python, source};
 use super::server::{ApplicationServer, ApplicationStart};
 use crate::{ExampleResult, Running, installed, printed_by};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), Examp
     let before = ApplicationStart::new(cluster, folder, &EXPRESS);
     let application = ApplicationServer::start(&before)?;
     let mut browser = application.browser();
-    wait_until("the application answers", PATIENCE, || browser.open("/"));
+    wait_until("the application answers", || browser.open("/"));
     let logged_in = browser
         .open("/login?user=4790")
         .and_then(|_| browser.open("/"));
@@ -48,12 +48,12 @@ pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), Examp
     copy.arg(source("to-redis.py"))
         .env("CURFEW_REDIS_URL", before.redis_url())
         .env("REDIS_URL", after.redis_url());
-    wait_until("Redis takes the sessions", PATIENCE, || {
+    wait_until("Redis takes the sessions", || {
         printed_by(&mut copy).map_err(|result| format!("{result:?}"))
     });
     let application = ApplicationServer::start(&after)?;
     browser.move_to(application.listen);
-    let page = wait_until("the application answers", PATIENCE, || browser.open("/"));
+    let page = wait_until("the application answers", || browser.open("/"));
     if page.ends_with("user=4790") {
         Ok(())
     } else {

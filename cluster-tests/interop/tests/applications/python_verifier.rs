@@ -13,13 +13,14 @@
 use cluster_tests::binary;
 use cluster_tests::client::{RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use test_support::DEADLINE;
 
 /// The Python to run it with: it needs the packages `httpx` and `cryptography`.
 const PYTHON: &str = "CURFEW_PYTHON";
@@ -75,11 +76,9 @@ fn python_verifier_survives_leader_kills() {
     let leader = cluster.wait_leader();
     let leaver = 1 + leader % 3;
     facts::remove_member(&client, leader, leaver);
-    wait_until("it is not fresh", PATIENCE, || {
-        match cluster.readyz(leaver) {
-            Some(answer) if answer.status == 503 => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    wait_until("it is not fresh", || match cluster.readyz(leaver) {
+        Some(answer) if answer.status == 503 => Ok(()),
+        other => Err(format!("{other:?}")),
     });
     PythonVerifier::follow(&cluster, &[leaver, leader]).comes_to("accepted", &spared);
 }
@@ -125,13 +124,13 @@ impl PythonVerifier {
     fn ask(&mut self, session: &StartedSession) -> String {
         writeln!(self.questions, "{}", session.jwt).expect("the verifier reads");
         self.verdicts
-            .recv_timeout(PATIENCE)
+            .recv_timeout(DEADLINE)
             .expect("the verifier answers")
     }
 
     #[track_caller]
     fn comes_to(&mut self, verdict: &str, session: &StartedSession) {
-        wait_until(&format!("the verifier says {verdict}"), PATIENCE, || {
+        wait_until(&format!("the verifier says {verdict}"), || {
             let said = self.ask(session);
             if said == verdict { Ok(()) } else { Err(said) }
         });
@@ -141,24 +140,20 @@ impl PythonVerifier {
     #[track_caller]
     fn refused_in_time(&mut self, client: &RecordingClient, node: u64, session: &StartedSession) {
         let acknowledged = client.revoke_surely(node, session).t1;
-        wait_until(
-            "the verifier says that the session was revoked",
-            PATIENCE,
-            || {
-                let begun = now_us();
-                let said = self.ask(session);
-                let late_ms = begun.saturating_sub(acknowledged) / 1000;
-                assert!(
-                    said != "accepted" || late_ms < PRODUCTION_STALENESS_MS,
-                    "accepted {late_ms} ms after the revocation was acknowledged"
-                );
-                if said == "session_revoked" {
-                    Ok(())
-                } else {
-                    Err(said)
-                }
-            },
-        );
+        wait_until("the verifier says that the session was revoked", || {
+            let begun = now_us();
+            let said = self.ask(session);
+            let late_ms = begun.saturating_sub(acknowledged) / 1000;
+            assert!(
+                said != "accepted" || late_ms < PRODUCTION_STALENESS_MS,
+                "accepted {late_ms} ms after the revocation was acknowledged"
+            );
+            if said == "session_revoked" {
+                Ok(())
+            } else {
+                Err(said)
+            }
+        });
     }
 }
 

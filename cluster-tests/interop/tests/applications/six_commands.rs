@@ -13,7 +13,6 @@
 use cluster_interop::ExampleResult;
 use cluster_interop::applications::install_express;
 use cluster_tests::binary;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use cluster_tests::machines::{invitation, said, voters};
@@ -57,11 +56,9 @@ fn six_commands_connect_an_application() {
 
     for lost in 1..=3 {
         let survivor = lost % 3 + 1;
-        wait_until("all three vote", PATIENCE, || {
-            match voters(&machines, survivor) {
-                Ok(voters) if voters == [1, 2, 3] => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
+        wait_until("all three vote", || match voters(&machines, survivor) {
+            Ok(voters) if voters == [1, 2, 3] => Ok(()),
+            other => Err(format!("{other:?}")),
         });
         machines.stop(lost);
         assert_ada_is_logged_in(&machines, &format!("without node {lost}"));
@@ -185,7 +182,7 @@ fn open(machines: &NetworkMachines, user: &str, method: &str, url: &str) -> Stri
         &["-w", "%{stderr}%{http_code}", "-X", method, url],
     ]
     .concat();
-    wait_until(url, PATIENCE, || {
+    wait_until(url, || {
         let page = machines.run(APPLICATIONS, Path::new("curl"), &arguments);
         if page.status.success() && !page.stderr.starts_with(b"5") {
             return Ok(String::from_utf8_lossy(&page.stdout).into_owned());
@@ -197,7 +194,7 @@ fn open(machines: &NetworkMachines, user: &str, method: &str, url: &str) -> Stri
 
 /// Returns when no node and no verifier accepts the sessions of the user.
 fn revoke(machines: &NetworkMachines, machine: u64, user: &str) {
-    wait_until("the revocation is confirmed", PATIENCE, || {
+    wait_until("the revocation is confirmed", || {
         let revoked = machines.curfew(
             machine,
             &[

@@ -13,10 +13,9 @@
 use super::console::{choose, close, confirm_number, view};
 use cluster_tests::browser::Browser;
 use cluster_tests::browser::looks::Looks;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 /// The peer protocol of the earlier release.
 const EARLIER: u64 = 13;
@@ -35,7 +34,6 @@ fn shows_fresh(cluster: &TestCluster, expected: &Value) {
     for node in 1..=3 {
         wait_until(
             &format!("node {node} shows how fresh the members are"),
-            PATIENCE,
             || {
                 let seen = cluster_seen_by(cluster, node);
                 let fresh: Vec<&Value> = seen["members"]
@@ -62,7 +60,7 @@ fn shows_fresh(cluster: &TestCluster, expected: &Value) {
 #[track_caller]
 fn names_earlier_releases(cluster: &TestCluster, expected: &Value) {
     for node in [1, 2] {
-        wait_until("the node names the earlier releases", PATIENCE, || {
+        wait_until("the node names the earlier releases", || {
             let seen = cluster_seen_by(cluster, node);
             let named = &seen["earlier_releases"];
             if named == expected {
@@ -87,7 +85,7 @@ fn members_say_how_fresh_they_are() {
     client.revoke_surely(1, &session);
 
     cluster.speaks_newest(3);
-    cluster.terminate(3, Duration::from_secs(10));
+    cluster.terminate(3);
     cluster.start(3);
     cluster.all_fresh();
     shows_fresh(&cluster, &json!([true, true, true]));
@@ -98,7 +96,7 @@ fn members_say_how_fresh_they_are() {
     let others: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
     cluster.fresh(&others);
     for node in others {
-        wait_until("the new leader is the first", PATIENCE, || {
+        wait_until("the new leader is the first", || {
             let seen = cluster_seen_by(&cluster, node);
             let leaders = &seen["recent_leaders"];
             let is_so = leaders[0]["node_id"] == seen["leader"]["node_id"]
@@ -120,7 +118,7 @@ fn receipt_is_drawn_while_it_arrives() {
     browser.go(&format!("http://{}/console", cluster.admin(1)));
     // On a busy machine, the cluster may have no leader for a moment. Then the form can be sent
     // again.
-    wait_until("the console opens", PATIENCE, || {
+    wait_until("the console opens", || {
         if browser.run("return document.querySelector('.signin button')?.disabled ?? null")
             == json!(false)
         {

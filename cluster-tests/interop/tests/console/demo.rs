@@ -13,7 +13,6 @@ use cluster_tests::browser::Browser;
 use cluster_tests::browser::demo::{DemoPage, DemoProcess};
 use cluster_tests::browser::looks::{self, Looks};
 use cluster_tests::browser::pictures;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_for;
 use serde_json::{Value, json};
 
@@ -86,7 +85,7 @@ fn first_click(page: DemoPage<'_>) {
         .expect("the library accepts");
     assert!((140..=300).contains(&left), "{left}");
     let shown = page.shows("#ordinary .number", ":");
-    wait_for("the countdown", PATIENCE, || {
+    wait_for("the countdown", || {
         (page.shows("#ordinary .number", ":") < shown).then_some(())
     });
     pictures::save(page.0, (1280, 800), "demo");

@@ -13,7 +13,7 @@ use super::console::{ESCAPE, close, sign_in, view};
 use cluster_tests::browser::Browser;
 use cluster_tests::browser::looks::Looks;
 use cluster_tests::client::ReadLevel;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use cluster_tests::stored::login_value;
@@ -130,14 +130,12 @@ fn saves_a_ca(browser: &Browser) {
         "return import('/console/connection.js').then(({{ caDownload }}) => document.body.prepend(caDownload({connection})))"
     ));
     browser.clicks("Download curfew-ca.pem");
-    wait_until(
-        "the file has the CA",
-        PATIENCE,
-        || match std::fs::read_to_string(folder.path().join("curfew-ca.pem")) {
+    wait_until("the file has the CA", || {
+        match std::fs::read_to_string(folder.path().join("curfew-ca.pem")) {
             Ok(text) if text == pem => Ok(()),
             other => Err(format!("{other:?}")),
-        },
-    );
+        }
+    });
     let _ = browser.run("document.querySelector('.download').remove()");
 }
 

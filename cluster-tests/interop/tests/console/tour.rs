@@ -19,11 +19,12 @@ use cluster_tests::browser::looks::Looks;
 use cluster_tests::browser::pictures;
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession, WriteOutcome};
 use cluster_tests::clock::park;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::lateness::Lateness;
 use serde_json::{Value, json};
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// A user id that would run a script if a page took it for HTML.
 const HTML: &str = "<img src=x onerror=document.title='owned'>";
@@ -55,7 +56,7 @@ const MEASURE: &str = "const began = performance.now();
 #[track_caller]
 fn log_in(client: &RecordingClient, user: &str, attributes: &Value) -> StartedSession {
     let body = json!({"attributes": attributes, "factors": [{"method": "pwd"}, {"method": "otp"}]});
-    wait_until("an acknowledged start", PATIENCE, || {
+    wait_until("an acknowledged start", || {
         match client.start_with(1, user, body.clone()) {
             WriteOutcome::Done(session) => Ok(session),
             other => Err(format!("{other:?}")),
@@ -128,7 +129,7 @@ fn console_shows_and_ends_sessions() {
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     let client = cluster.client("laptop");
     // A node that has just started holds its first confirmation back for as long as a lease lasts.
-    let first = cluster.client("first").everywhere().patience(PATIENCE);
+    let first = cluster.client("first").everywhere().patience(DEADLINE);
     first.revoke_user(1, "nobody", None).done("a confirmation");
     let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
     verifiers.iter().for_each(AckingSubscriber::wait_counted);

@@ -16,7 +16,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::service::ServiceProcess;
 use curfew_verifier::{Refused, Verifier};
@@ -83,12 +83,10 @@ fn stolen_data_is_worthless_after_the_replacement() {
         .expect("a JWT")
         .to_owned();
     cluster.kill(THIEF);
-    wait_until("the verifier accepts the forged JWT", PATIENCE, || {
+    wait_until("the verifier accepts the forged JWT", || {
         verifier.verify(&forged).map_err(|why| format!("{why:?}"))
     });
-    sidecar.wait("200", PATIENCE, |it| {
-        it.post("/verify", &json!({"jwt": forged}))
-    });
+    sidecar.wait("200", |it| it.post("/verify", &json!({"jwt": forged})));
 
     let old_root_key = cluster.root_key().to_owned();
     let folder = tempfile::tempdir().expect("a directory");
@@ -127,15 +125,13 @@ fn stolen_data_is_worthless_after_the_replacement() {
     cluster.use_root_key(&new_root_key);
 
     (1..=3).for_each(|node| cluster.applied(node, index));
-    wait_until(
-        "the verifier refuses the forged JWT",
-        PATIENCE,
-        || match verifier.verify(&forged) {
+    wait_until("the verifier refuses the forged JWT", || {
+        match verifier.verify(&forged) {
             Err(Refused::KeyWithdrawn | Refused::UnknownKey) => Ok(()),
             other => Err(format!("{other:?}")),
-        },
-    );
-    sidecar.wait("401 token_invalid", PATIENCE, |it| {
+        }
+    });
+    sidecar.wait("401 token_invalid", |it| {
         it.post("/verify", &json!({"jwt": forged}))
     });
     let sessions = [
@@ -146,15 +142,11 @@ fn stolen_data_is_worthless_after_the_replacement() {
     refused_everywhere(&cluster, &old_root_key, &sessions);
     purged(&cluster, index);
     let young = cluster.client("story").start_surely(1, "ada");
-    wait_until(
-        "the verifier accepts a JWT of the new key",
-        PATIENCE,
-        || {
-            verifier
-                .verify(&young.jwt)
-                .map_err(|why| format!("{why:?}"))
-        },
-    );
+    wait_until("the verifier accepts a JWT of the new key", || {
+        verifier
+            .verify(&young.jwt)
+            .map_err(|why| format!("{why:?}"))
+    });
 
     let (done, said) = replace(&cluster, &folder.path().join("never"));
     assert!(
@@ -167,10 +159,10 @@ fn stolen_data_is_worthless_after_the_replacement() {
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW]));
     accepted_everywhere(&cluster, &young);
     refused_everywhere(&cluster, &old_root_key, &sessions);
-    cluster.terminate(3, PATIENCE);
+    cluster.terminate(3);
     cluster.give_secrets(3, &[OLD]);
     cluster.start(3);
-    wait_until("node 3 is refused", PATIENCE, || {
+    wait_until("node 3 is refused", || {
         let log = cluster.log(3);
         if log.contains("no cluster secret in common") {
             Ok(())
@@ -186,7 +178,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
 
 /// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, PATIENCE);
+    cluster.terminate(node);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -229,7 +221,7 @@ fn sidecar(cluster: &TestCluster, key: &str) -> ServiceProcess {
 /// Copies the data of node 1, and starts the copy as the only node of another cluster. It has the
 /// old secret.
 fn steal(cluster: &TestCluster) {
-    cluster.terminate(1, PATIENCE);
+    cluster.terminate(1);
     copy(cluster.data_dir(1), cluster.data_dir(THIEF));
     cluster.start(1);
     cluster.all_fresh();
@@ -262,7 +254,7 @@ fn steal(cluster: &TestCluster) {
     let (done, said) = run(recover.arg("--data-dir").arg(cluster.data_dir(THIEF)));
     assert!(done, "{said}");
     cluster.start(THIEF);
-    wait_until("the thief has a cluster", PATIENCE, || {
+    wait_until("the thief has a cluster", || {
         let ready = cluster.readyz(THIEF).ok_or_else(|| cluster.log(THIEF))?;
         if ready.status == 200 {
             Ok(())
@@ -290,7 +282,7 @@ fn copy(from: &Path, to: &Path) {
 /// Runs the command at node 1 with the present root key. It keeps the API keys. Runs it again while
 /// the nodes have no leader.
 fn replace(cluster: &TestCluster, out: &Path) -> (bool, String) {
-    wait_until("the nodes answer the command", PATIENCE, || {
+    wait_until("the nodes answer the command", || {
         let (done, said) = replace_once(cluster, out);
         if said.contains("\"status\":503") {
             Err(said)
@@ -386,7 +378,6 @@ fn purged(cluster: &TestCluster, index: u64) {
     for node in 1..=3 {
         wait_until(
             &format!("node {node} has purged its log up to {index}"),
-            PATIENCE,
             || {
                 let purged = cluster.metric(node, "curfew_raft_purged_index");
                 if purged >= index as f64 {

@@ -15,7 +15,7 @@
 
 use cluster_tests::chance::Chance;
 use cluster_tests::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ fn secret_changes_without_a_refused_request() {
             panic!("two secrets: {held:?}")
         };
 
-        cluster.terminate(3, PATIENCE);
+        cluster.terminate(3);
         cluster.fresh(&[1, 2]);
         let done = client
             .admin(1, "POST", REWRAP, Some(&json!({})))
@@ -97,7 +97,7 @@ fn secret_changes_without_a_refused_request() {
         // Only two of three nodes run, so each restart leaves the cluster without a majority for a
         // moment. Requests then get a 503, which is no refusal.
         for node in [1, 2] {
-            cluster.terminate(node, PATIENCE);
+            cluster.terminate(node);
             cluster.give_secrets(node, &[NEW]);
             cluster.start(node);
             cluster.fresh(&[1, 2]);
@@ -122,7 +122,7 @@ fn secret_changes_without_a_refused_request() {
 
 /// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, PATIENCE);
+    cluster.terminate(node);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -144,7 +144,6 @@ fn refreshed(cluster: &TestCluster, client: &RecordingClient, session: &StartedS
 fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
     wait_until(
         &format!("node {node} refreshes the session"),
-        PATIENCE,
         || match client.authenticate_jwt(node, session, ReadLevel::Strict) {
             ReadOutcome::Active(_) => Ok(()),
             ReadOutcome::No(code) => panic!("node {node} refused a good JWT: {code}"),
@@ -178,13 +177,13 @@ fn wrong_secret_is_refused_with_its_reason() {
             "node 3 lacks cluster secret",
         ),
     ] {
-        cluster.terminate(3, PATIENCE);
+        cluster.terminate(3);
         cluster.give_secrets(3, secrets);
         cluster.start(3);
-        let leader = wait_until("the others have a leader", PATIENCE, || {
+        let leader = wait_until("the others have a leader", || {
             cluster.leader_among(&[1, 2]).ok_or_else(String::new)
         });
-        wait_until("node 3 says why it is refused", PATIENCE, || {
+        wait_until("node 3 says why it is refused", || {
             let ready = cluster.readyz(3).ok_or("no answer")?;
             let peers = condition(&ready.body, "peers").ok_or_else(|| ready.text.clone())?;
             let waiting_for = cluster
@@ -200,7 +199,7 @@ fn wrong_secret_is_refused_with_its_reason() {
                 Err(format!("{peers}; it waits for: {waiting_for}"))
             }
         });
-        wait_until("both sides have said it in their logs", PATIENCE, || {
+        wait_until("both sides have said it in their logs", || {
             let (there, here) = (cluster.log(leader), cluster.log(3));
             if there.contains(reason_there) && here.contains(reason_here) {
                 Ok(())

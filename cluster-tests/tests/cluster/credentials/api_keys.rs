@@ -18,7 +18,7 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, WriteOutcome};
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -36,14 +36,12 @@ struct ApiKeyCluster {
 impl ApiKeyCluster {
     #[track_caller]
     fn write(&self, node: u64, method: &str, path: &str, body: &Value) -> Value {
-        wait_until(
-            &format!("{method} {path} at node {node}"),
-            PATIENCE,
-            || match self.root.admin(node, method, path, Some(body)) {
+        wait_until(&format!("{method} {path} at node {node}"), || {
+            match self.root.admin(node, method, path, Some(body)) {
                 WriteOutcome::Done(answer) => Ok(answer.body),
                 other => Err(format!("{other:?}")),
-            },
-        )
+            }
+        })
     }
 
     #[track_caller]
@@ -89,14 +87,12 @@ impl ApiKeyCluster {
     fn all_say(&self, nodes: &[u64], key: &IssuedApiKey, status: u16) {
         let client = self.cluster.client("holder").with_key(&key.secret);
         for node in nodes {
-            wait_until(
-                &format!("node {node} answers {status}"),
-                PATIENCE,
-                || match client.ask(*node, "GET", "/v1/users/ada/sessions", None) {
+            wait_until(&format!("node {node} answers {status}"), || {
+                match client.ask(*node, "GET", "/v1/users/ada/sessions", None) {
                     Ok(answer) if answer.status == status => Ok(()),
                     other => Err(format!("{other:?}")),
-                },
-            );
+                }
+            });
         }
     }
 }
@@ -166,12 +162,12 @@ fn revoked_with_streams(story: &ApiKeyCluster) -> IssuedApiKey {
         .map(|node| story.cluster.follow_with_key(node, &key.secret))
         .collect();
     for stream in &streams {
-        stream.wait("a heartbeat", PATIENCE, |told| {
+        stream.wait("a heartbeat", |told| {
             told.iter().any(|it| it.event == "heartbeat").then_some(())
         });
     }
     story.revoke(2, &key);
-    wait_until("all streams have ended", PATIENCE, || {
+    wait_until("all streams have ended", || {
         match [1, 2, 3].map(|node| story.cluster.metric(node, "curfew_feed_subscribers")) {
             [0.0, 0.0, 0.0] => Ok(()),
             open => Err(format!("{open:?} are open")),
@@ -194,7 +190,7 @@ fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
     let session = holder.start_surely(lonely, "ada");
 
     story.cluster.cut_off(lonely);
-    wait_until("the key is revoked", PATIENCE, || {
+    wait_until("the key is revoked", || {
         let path = format!("/admin/v1/api-keys/{}", key.id);
         story
             .root
@@ -203,7 +199,7 @@ fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
             .map(drop)
             .ok_or_else(|| "not yet".to_owned())
     });
-    wait_until("the lonely node is stale", PATIENCE, || {
+    wait_until("the lonely node is stale", || {
         match holder.authenticate(lonely, &session, ReadLevel::Local) {
             cluster_tests::client::ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -271,7 +267,7 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
         .cluster
         .client("holder")
         .with_key("cfk_a-key-that-no-node-has-ever-heard-of-so-far");
-    let answer = wait_until("an answer of the lonely node", PATIENCE, || {
+    let answer = wait_until("an answer of the lonely node", || {
         unknown
             .clone()
             .without_retries()

@@ -10,7 +10,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use cluster_tests::redis_client::RedisClient;
@@ -38,7 +38,7 @@ fn rewrap_is_complete_or_says_why_not() {
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW, OLD]));
     let theft = json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
     let client = cluster.client("story");
-    let refused = wait_until("the cluster has a leader", PATIENCE, || {
+    let refused = wait_until("the cluster has a leader", || {
         match client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft)) {
             Ok(answer) if answer.status != 503 => Ok(answer),
             other => Err(format!("{other:?}")),
@@ -68,21 +68,17 @@ fn rewrap_is_complete_or_says_why_not() {
         }
     };
     let done = load::beside(4, log_in, || {
-        wait_until(
-            "users log in, and the cluster has the new level",
-            PATIENCE,
-            || {
-                let logins = logins.load(Ordering::SeqCst);
-                if logins < 20 {
-                    return Err(format!("{logins} logins"));
-                }
-                let done = rewrap(&cluster, 1);
-                match done["obstacles"].to_string() {
-                    obstacles if obstacles.contains("earlier release") => Err(obstacles),
-                    _ => Ok(done),
-                }
-            },
-        )
+        wait_until("users log in, and the cluster has the new level", || {
+            let logins = logins.load(Ordering::SeqCst);
+            if logins < 20 {
+                return Err(format!("{logins} logins"));
+            }
+            let done = rewrap(&cluster, 1);
+            match done["obstacles"].to_string() {
+                obstacles if obstacles.contains("earlier release") => Err(obstacles),
+                _ => Ok(done),
+            }
+        })
     });
     assert_eq!(done["complete"], true, "{done}");
 
@@ -109,7 +105,7 @@ fn value(user: &str) -> String {
 fn import(cluster: &TestCluster) -> String {
     let client = cluster.client("import");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
-    let shop = wait_until("the API key is made", PATIENCE, || {
+    let shop = wait_until("the API key is made", || {
         match client.ask_admin(1, "POST", "/admin/v1/api-keys", Some(&shop)) {
             Ok(answer) if answer.status == 201 => Ok(answer),
             other => Err(format!("{other:?}")),
@@ -122,7 +118,7 @@ fn import(cluster: &TestCluster) -> String {
     for numbers in (0..SESSIONS).collect::<Vec<_>>().chunks(200) {
         let sessions: Vec<_> = numbers.iter().map(session).collect();
         let body = json!({"application": "shop", "sessions": sessions});
-        wait_until("the sessions are stored", PATIENCE, || {
+        wait_until("the sessions are stored", || {
             let answer = client.ask_admin(1, "POST", "/admin/v1/sessions/import", Some(&body));
             match answer {
                 Ok(answer) if answer.status == 200 && answer.body["error"].is_null() => Ok(()),
@@ -134,7 +130,7 @@ fn import(cluster: &TestCluster) -> String {
 }
 
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, PATIENCE);
+    cluster.terminate(node);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -143,7 +139,7 @@ fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
 /// Asks again while the cluster has no leader, as the error says.
 fn rewrap(cluster: &TestCluster, node: u64) -> Value {
     let client = cluster.client("rewrap");
-    wait_until("a rewrap", PATIENCE, || {
+    wait_until("a rewrap", || {
         match client.ask_admin(node, "POST", "/admin/v1/secrets/rewrap", Some(&json!({}))) {
             Ok(answer) if answer.status == 200 => Ok(answer.body),
             other => Err(format!("{other:?}")),

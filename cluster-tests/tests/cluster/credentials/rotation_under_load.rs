@@ -14,7 +14,6 @@
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,
 };
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::feed::FeedSubscriber;
@@ -75,16 +74,14 @@ fn rotation_refuses_nobody() {
             let before = count(false) + count(true);
             cluster.kill(leader);
             cluster.all_fresh();
-            wait_until("clients go on", PATIENCE, || {
+            wait_until("clients go on", || {
                 enough(count(false) + count(true), before + 20)
             });
             cluster.start(leader);
             cluster.all_fresh();
             println!("round {round}: node {leader} led, died and came back");
         }
-        wait_until("the next key signs", PATIENCE, || {
-            enough(count(true), SEEN_AFTER)
-        });
+        wait_until("the next key signs", || enough(count(true), SEEN_AFTER));
         drop(end);
         clients
             .into_iter()
@@ -124,7 +121,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 fn fetch(cluster: &TestCluster, node: u64) -> JwksVerifier {
-    let jwks = wait_until("a JWKS", PATIENCE, || {
+    let jwks = wait_until("a JWKS", || {
         let answer = cluster
             .client("jwks")
             .ask(node, "GET", "/.well-known/jwks.json", None)

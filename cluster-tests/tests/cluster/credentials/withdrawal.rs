@@ -15,7 +15,6 @@
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,
 };
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::verifier::{JwksVerifier, kid_of};
@@ -49,7 +48,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
     let (asked, lonely) = (followers[0], followers[1]);
     let subscriber = cluster.follow(asked, None, "");
-    subscriber.wait("hello", PATIENCE, |told| {
+    subscriber.wait("hello", |told| {
         told.iter().any(|it| it.event == "hello").then_some(())
     });
     cluster.cut_off(lonely);
@@ -61,7 +60,6 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let index = done.index().expect("a write has a position");
     subscriber.wait(
         "that the keys changed, and the revocation of the key",
-        PATIENCE,
         |told| {
             let at = told
                 .iter()
@@ -92,7 +90,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
         agree(&client, node, &old, &withdrawn, &verifier);
     }
 
-    wait_until("the lonely node is stale", PATIENCE, || {
+    wait_until("the lonely node is stale", || {
         match client.clone().without_retries().authenticate_jwt(
             lonely,
             &withdrawn[0],

@@ -8,7 +8,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::chance::Chance;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use serde_json::Value;
@@ -109,22 +109,18 @@ fn backup_has_the_state_of_one_moment() {
     assert!(saved.len() > 3, "only the last backups succeeded");
     saved.iter().for_each(|file| drop(check(&cluster, file)));
     for node in 1..=3 {
-        wait_until(
-            "a backup at the index of the node's digest",
-            PATIENCE,
-            || {
-                let file = cluster.data_dir(node).with_extension("last.backup");
-                let _ = std::fs::remove_file(&file);
-                let digest = cluster.status(node).ok_or("no status")?.node.digest;
-                save(&cluster, node, &file)?;
-                let found = check(&cluster, &file);
-                let position = found["position"].as_str().unwrap_or_default();
-                if !position.ends_with(&format!(".{}", digest.index)) {
-                    return Err(format!("{position} is not {}", digest.index));
-                }
-                assert_eq!(found["digest"], digest.sha256, "node {node} at {position}");
-                Ok(())
-            },
-        );
+        wait_until("a backup at the index of the node's digest", || {
+            let file = cluster.data_dir(node).with_extension("last.backup");
+            let _ = std::fs::remove_file(&file);
+            let digest = cluster.status(node).ok_or("no status")?.node.digest;
+            save(&cluster, node, &file)?;
+            let found = check(&cluster, &file);
+            let position = found["position"].as_str().unwrap_or_default();
+            if !position.ends_with(&format!(".{}", digest.index)) {
+                return Err(format!("{position} is not {}", digest.index));
+            }
+            assert_eq!(found["digest"], digest.sha256, "node {node} at {position}");
+            Ok(())
+        });
     }
 }

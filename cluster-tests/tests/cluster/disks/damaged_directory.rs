@@ -10,7 +10,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::client::ReadLevel;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ fn damaged_or_foreign_directory_stops_the_node() {
         cluster.data_dir(1),
         "a directory in use",
     );
-    assert_eq!(cluster.terminate(1, PATIENCE).code(), Some(0));
+    assert_eq!(cluster.terminate(1).code(), Some(0));
 
     let folder = tempfile::tempdir().expect("a temporary directory");
     let moved = folder.path().join("another seat");
@@ -127,7 +127,7 @@ fn refuses(settings: &Path, data: &Path, what: &str) {
         .stdout(file);
     let mut process = binary::start(&mut command).expect("the node can be run");
     let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for(&format!("the node refuses {what}"), PATIENCE, || {
+        wait_for(&format!("the node refuses {what}"), || {
             process.try_wait().expect("a child can be waited for")
         })
     }));

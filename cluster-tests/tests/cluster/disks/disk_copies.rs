@@ -11,7 +11,7 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, holds_for, wait_until};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -66,7 +66,7 @@ fn no_copied_disk_revives_a_session() {
         cluster.start(node);
     }
     put_back(&cluster, 3, "night");
-    wait_until("both nodes answer", PATIENCE, || {
+    wait_until("both nodes answer", || {
         cluster
             .readyz(1)
             .and(cluster.readyz(2))
@@ -129,7 +129,7 @@ fn serves_not(
 /// Waits until a node is not ready and says why.
 #[track_caller]
 fn is_refused(cluster: &TestCluster, node: u64, why: &str) {
-    wait_until(&format!("node {node} says: {why}"), PATIENCE, || {
+    wait_until(&format!("node {node} says: {why}"), || {
         let ready = cluster.readyz(node).ok_or("no answer")?;
         if ready.status == 503 && ready.text.contains(why) {
             Ok(())
@@ -147,7 +147,6 @@ fn is_known(cluster: &TestCluster, node: u64) {
     };
     wait_until(
         &format!("the others know the last start of node {node}"),
-        PATIENCE,
         || {
             let last = history(node).ok_or("no history")?["history"]["starts"]["recent"].clone();
             let know = |of: &u64| {

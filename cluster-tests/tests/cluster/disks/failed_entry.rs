@@ -20,7 +20,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, PATIENT_SETTINGS, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, PATIENT_SETTINGS, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use serde_json::json;
 use std::io::Write as _;
@@ -72,7 +72,7 @@ impl Story {
     /// Waits until the node has ended. Returns its last log line, and the index in it.
     #[track_caller]
     fn last_line(&self, node: u64, exit_code: i32) -> (String, u64) {
-        let status = self.cluster.exit(node, PATIENCE);
+        let status = self.cluster.exit(node);
         let log = self.cluster.log(node);
         assert_eq!(status.code(), Some(exit_code), "{log}");
         let line = log.lines().last().expect("it has logged");
@@ -154,7 +154,7 @@ fn cluster_goes_on_without_a_failing_task() {
     let (line, index) = story.last_line(node, 1);
     let expected = page_line("curfew: log entry").replace(PAGE_INDEX, &index.to_string());
     assert_eq!(line, expected);
-    wait_for("a majority has ended", PATIENCE, || {
+    wait_for("a majority has ended", || {
         (cluster.running().len() <= 1).then_some(())
     });
     (1..=3).for_each(|node| cluster.kill(node));
@@ -200,7 +200,7 @@ fn cluster_goes_on_without_a_failing_task() {
     client.start_surely(4, "joe");
     let ended = client.revoke_user(4, "joe", None).done("a revocation");
     cluster.applied(node, ended.index);
-    wait_for("the leader has done a round of its tasks", PATIENCE, || {
+    wait_for("the leader has done a round of its tasks", || {
         (cluster.metric(node, "curfew_sessions_tombstones") >= 2.0).then_some(())
     });
     facts::equal_digests(cluster);
@@ -243,7 +243,7 @@ fn g5_entries_before_the_failing_one_stay() {
         let [_, failing, later] = writes.map(|write| {
             let end = log_end();
             let sent = scope.spawn(write);
-            wait_for("the leader has appended the write", PATIENCE, || {
+            wait_for("the leader has appended the write", || {
                 (log_end() > end).then_some(())
             });
             sent
@@ -295,15 +295,15 @@ fn g5_entries_before_the_failing_one_stay() {
         verdict.ok().map(|it| it.text.contains(text))
     };
     let has_met_another = |node| reports(node, "other_cluster_runs");
-    wait_for("the new cluster reports the old one", PATIENCE, || {
+    wait_for("the new cluster reports the old one", || {
         has_met_another(leader)?.then_some(())
     });
     for old in &followers {
-        wait_for("the old node has stopped serving", PATIENCE, || {
+        wait_for("the old node has stopped serving", || {
             reports(*old, "has replaced this cluster")?.then_some(())
         });
     }
-    wait_for("the finding has ended", PATIENCE, || {
+    wait_for("the finding has ended", || {
         (has_met_another(leader) == Some(false)).then_some(())
     });
     cluster.kill(leader);
@@ -361,10 +361,10 @@ fn g5_uncommitted_log_is_refused() {
         .for_each(|node| cluster.kill(node));
     std::thread::scope(|scope| {
         scope.spawn(|| cluster.client("story").start(leader, "ada"));
-        wait_for("the leader has appended the login", PATIENCE, || {
+        wait_for("the leader has appended the login", || {
             (log_end() >= index).then_some(())
         });
-        cluster.terminate(leader, PATIENCE);
+        cluster.terminate(leader);
     });
     story.must_refuse(leader, index, "yes\n", "is committed");
     let (done, said) = story.recover(leader, index, "yes\n", &["--accept-resurrection"]);
@@ -429,7 +429,7 @@ fn disabled_tasks_write_nothing() {
     let idle = idle.done("a login");
     client.start_surely(1, "bob");
     let index = client.revoke_user(1, "bob", None).done("a logout").index;
-    wait_for("the used session reaches its time-out", PATIENCE, || {
+    wait_for("the used session reaches its time-out", || {
         let outcome = client.authenticate(1, &idle, ReadLevel::Local);
         outcome.is_no("session_expired").then_some(())
     });

@@ -1,7 +1,6 @@
 //! Nodes whose data directory is on a small tmpfs: which writes they accept, and what they report.
 
 use crate::tools::findings::succeeds;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{finding_begins, finding_ends, has_finding, wait_for};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -110,7 +109,7 @@ fn findings_of_the_only_disk_end() {
     finding_begins(&cluster, 1, "all_disks_full");
     let began = clock::now_us();
     // The forecast needs a minute of samples.
-    wait_for("the node sees its disk fill", 2 * PATIENCE, || {
+    wait_for("the node sees its disk fill", || {
         resize_disk(&cluster, 1, 3_000 - (clock::now_us() - began) / 100_000);
         has_finding(&cluster, 1, "disk_filling").then_some(())
     });

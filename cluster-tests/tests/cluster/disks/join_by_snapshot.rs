@@ -9,12 +9,12 @@
 //! If the connection of a small snapshot is lost without a reset, the leader sends it again soon.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
 use std::time::Duration;
+use test_support::DEADLINE;
 
 #[test]
 fn join_from_nothing_by_snapshot() {
@@ -45,7 +45,7 @@ fn join_from_nothing_by_snapshot() {
     cluster.fresh(&[1, 2, 3, 4]);
     facts::equal_digests(&cluster);
 
-    wait_until("node 4 is promoted", PATIENCE, || {
+    wait_until("node 4 is promoted", || {
         client
             .admin(
                 leader,
@@ -92,7 +92,7 @@ fn snapshot_is_sent_again_after_a_silent_loss() {
     cluster.start(2);
     crate::add_member(&cluster, 1, 2);
     // Only a large snapshot may take as long as the full deadline.
-    wait_until("the second try", PATIENCE / 2, || {
+    cluster_tests::facts::wait_until_within("the second try", DEADLINE / 2, || {
         let log = cluster.log(1);
         (log.matches("sending a snapshot").count() > 1)
             .then_some(())

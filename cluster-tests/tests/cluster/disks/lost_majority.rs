@@ -15,7 +15,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -117,7 +117,7 @@ fn survivor_goes_on_alone() {
     cluster.all_fresh();
     sessions.push(client.start_surely(survivor, "eve"));
     // A killed follower may not have written the entry yet, which a majority already has.
-    cluster.terminate(survivor, PATIENCE);
+    cluster.terminate(survivor);
     asking
         .stdin
         .take()
@@ -137,7 +137,7 @@ fn survivor_goes_on_alone() {
     }
 
     cluster.start(survivor);
-    wait_until("the survivor answers", PATIENCE, || {
+    wait_until("the survivor answers", || {
         cluster
             .status(survivor)
             .map(|_| ())
@@ -223,7 +223,7 @@ fn survivor_goes_on_alone() {
 #[test]
 fn listed_nodes_get_their_own_ids_again() {
     let cluster = TestCluster::formed("lost_majority-ids", 3);
-    (1..=3).for_each(|node| assert!(cluster.terminate(node, PATIENCE).success()));
+    (1..=3).for_each(|node| assert!(cluster.terminate(node).success()));
     (2..=3).for_each(|node| cluster.wipe(node));
     let (done, said) = recover(&cluster, 1, &["--yes"]);
     assert!(done, "{said}");

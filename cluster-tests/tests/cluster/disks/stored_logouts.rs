@@ -6,7 +6,7 @@
 //! 4. A restore from all parts knows both logouts. So does one without the parts of the killed node.
 
 use cluster_tests::binary;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{holds_for, wait_until};
 use cluster_tests::machines::said_by;
 use serde_json::Value;
@@ -55,7 +55,7 @@ fn loss_of_one_writer_leaves_no_gap() {
     (1..=3).for_each(|id| cluster.sets(id, "CURFEW__BACKUP__DIRECTORY", &place.to_string_lossy()));
     cluster.start_all();
     let leader = cluster.all_fresh();
-    wait_until("each node has made a backup", PATIENCE, || {
+    wait_until("each node has made a backup", || {
         let lacks = (1..=3).find(|id| !cluster.log(*id).contains("a backup was made"));
         lacks.map_or(Ok(()), |id| Err(cluster.log(id)))
     });
@@ -69,7 +69,6 @@ fn loss_of_one_writer_leaves_no_gap() {
     let wait_for = |nodes: &[u64], sessions: u64| {
         wait_until(
             &format!("the parts of {nodes:?} keep {sessions} sessions"),
-            PATIENCE,
             || {
                 let kept = kept_with(&cluster, &place, nodes)?;
                 (kept == sessions)
@@ -91,7 +90,7 @@ fn loss_of_one_writer_leaves_no_gap() {
     cluster.cut_off(cut_off);
     let leader = cluster.fresh(&others(cut_off));
     client.revoke_surely(leader, &sessions[1]);
-    wait_until("the node that is cut off lags", PATIENCE, || {
+    wait_until("the node that is cut off lags", || {
         let lag = cluster.metric(cut_off, LAG);
         (lag > 7.0).then_some(()).ok_or(format!("{lag} s"))
     });
@@ -119,7 +118,7 @@ fn end_of_an_upgrade_brings_a_backup() {
     let wait_for_level = |level: u32| {
         // The header of a backup is not encrypted.
         let in_header = format!("level {level}\"");
-        wait_until(&format!("a backup has level {level}"), PATIENCE, || {
+        wait_until(&format!("a backup has level {level}"), || {
             let files = fs::read_dir(&place).expect("a folder").flatten();
             let mut contents = files.filter_map(|it| fs::read(it.path()).ok());
             let has_it = contents.any(|it| String::from_utf8_lossy(&it).contains(&in_header));

@@ -8,7 +8,6 @@
 use cluster_tests::binary;
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_for};
 use std::path::Path;
@@ -65,7 +64,7 @@ fn an_acknowledgement_waits_for_the_disk() {
         .stderr(Stdio::null());
     let mut strace = binary::start(&mut strace).expect("strace can be run");
     let threads = format!("/proc/{}/task", cluster.pid(1));
-    wait_for("the tracer is attached to every thread", PATIENCE, || {
+    wait_for("the tracer is attached to every thread", || {
         let mut threads = std::fs::read_dir(&threads).ok()?.filter_map(Result::ok);
         threads
             .all(|it| is_traced(&it.path().join("status")))

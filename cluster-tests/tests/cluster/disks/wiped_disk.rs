@@ -11,7 +11,6 @@
 
 use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use std::time::Duration;
@@ -43,7 +42,7 @@ fn wiped_disk_cannot_take_part() {
     cluster.wipe(2);
     cluster.start(2);
     cluster.start(3);
-    wait_until("node 3 answers", PATIENCE, || {
+    wait_until("node 3 answers", || {
         cluster.readyz(3).ok_or_else(|| "not yet".to_owned())
     });
     holds_for(

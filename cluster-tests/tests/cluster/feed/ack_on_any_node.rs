@@ -8,7 +8,7 @@
 //! 3. Every node refuses to acknowledge an index that was never sent, and does not find a
 //!    subscriber that does not exist.
 
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ fn any_node_takes_an_acknowledgement() {
     let cluster = TestCluster::formed("ack_on_any_node", 3);
     let client = cluster.client("story");
     let verifier = cluster.follow(1, None, "ack=1&stale=fail_closed");
-    let hello = verifier.wait("hello", PATIENCE, |told| {
+    let hello = verifier.wait("hello", |told| {
         told.iter()
             .find(|it| it.event == "hello")
             .map(|it| it.json())

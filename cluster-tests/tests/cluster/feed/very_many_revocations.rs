@@ -12,13 +12,14 @@
 //! run of all tests.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::feed::ReceivedEvent;
 use cluster_tests::load::mill;
 use cluster_tests::{check, facts};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use test_support::DEADLINE;
 
 /// As many as a debug build makes in half a minute on two cores.
 const REVOCATIONS: u64 = 12_000;
@@ -86,7 +87,7 @@ fn many_revocations_arrive_exactly_once() {
         sessions.iter().all(|it| *it == sessions[0]),
         "all were told the same"
     );
-    facts::wait_until("the verifier remembers as many", PATIENCE, || {
+    facts::wait_until("the verifier remembers as many", || {
         let status = verifier.status();
         if status.revocations == sessions[0].len() {
             Ok(())
@@ -104,7 +105,7 @@ fn many_revocations_arrive_exactly_once() {
 }
 
 fn wait_for(so_far: &AtomicU64, wanted: u64) {
-    facts::wait_until(&format!("{wanted} revocations"), PATIENCE * 5, || {
+    facts::wait_until_within(&format!("{wanted} revocations"), DEADLINE * 5, || {
         let now = so_far.load(Ordering::SeqCst);
         if now >= wanted {
             Ok(())

@@ -4,7 +4,6 @@ use super::cells::Cells;
 use super::provider;
 use super::stage::{Stage, admin, new_user, sign_in};
 use super::ways::{Answer, Caller, Way, imported, text};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::redis_client::RedisAnswer;
 use cluster_tests::stored::{login_value, new_key};
@@ -255,7 +254,7 @@ pub(super) fn audit(cells: &Cells) {
             Way::Provider => return provider::is_audited(via, login),
         };
         let entry = |name: &str, status: u16| {
-            wait_until(&format!("an entry of {name} for {call}"), PATIENCE, || {
+            wait_until(&format!("an entry of {name} for {call}"), || {
                 let page = admin(&stage.cluster, "GET", "/admin/v1/audit?limit=1000").expect(200);
                 let shown = page.to_string();
                 assert!(

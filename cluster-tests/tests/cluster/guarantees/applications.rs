@@ -4,7 +4,6 @@ use super::cells::{Cases, Cells};
 use super::provider;
 use super::stage::{Stage, add_application, admin, new_user, sign_in, verifier_says};
 use super::ways::{Answer, Caller, Login, Via, Way};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::redis_client::RedisAnswer;
 use cluster_tests::stored::login_value;
 use curfew_verifier::Verifier;
@@ -28,7 +27,7 @@ pub(super) fn apart(cells: &Cells) {
         stage.cluster.follow_with_key(2, &stage.shop.key),
         stage.verifier(3),
     );
-    stream.wait("hello", PATIENCE, |told| told.first().map(drop));
+    stream.wait("hello", |told| told.first().map(drop));
     let cases = cells.prepare(|_, origin| {
         let (via, user) = (stage.via(origin, 1), new_user());
         Namesakes {

@@ -2,7 +2,6 @@
 
 use super::stage::{Stage, admin};
 use super::ways::{Answer, Way};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_for;
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
@@ -35,7 +34,7 @@ pub(super) fn refused_start_does_not_happen_later(stage: &Stage) {
     assert!(answer.is_no("409"), "{answer:?}");
     assert_eq!(Answer::settled(|| at_leader.try_end(&login)), Answer::Yes);
     stage.cluster.heal();
-    wait_for("the first attempt arrives", PATIENCE, || {
+    wait_for("the first attempt arrives", || {
         (stage.cluster.metric(leader, LATE_ATTEMPTS) > before).then_some(())
     });
 

@@ -7,7 +7,6 @@ use super::ways::{Answer, Login, Way};
 use super::{late_attempts, provider};
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::{holds_for, wait_for, wait_until};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -143,9 +142,7 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
         let stale = std::sync::OnceLock::new();
         let answers = cells.step(&cases, |way, case @ (_, _, when_stale)| {
             if *when_stale {
-                stale.get_or_init(|| {
-                    wait_for("the leader is stale", PATIENCE, || is_stale().then_some(()))
-                });
+                stale.get_or_init(|| wait_for("the leader is stale", || is_stale().then_some(())));
             }
             let written = write(way, case);
             let is_loading =
@@ -230,25 +227,21 @@ fn without_followers<T>(stage: &Stage, leader: u64, work: impl FnOnce() -> T) ->
 
 fn unknown_outcome_closes_the_connection(stage: &Stage) {
     // If the lead changes just before the `SET`, the node knows that it is not done.
-    wait_until(
-        "a SET in the log of a leader without a majority",
-        PATIENCE,
-        || {
-            let login = stage.login(Way::Redis, 1);
-            let via = stage.via(Way::Redis, stage.roles().0);
-            let (mut redis, value) = (via.redis(), login_value(&login.user, 1).to_string());
-            match without_followers(stage, via.node, || {
-                redis.ask(&["SET", &login.token, &value])
-            }) {
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
-                Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING") => {
-                    assert_eq!(via.saved(&login), 0, "the SET got {error}");
-                    Err(error)
-                }
-                other => panic!("{other:?} without a majority"),
+    wait_until("a SET in the log of a leader without a majority", || {
+        let login = stage.login(Way::Redis, 1);
+        let via = stage.via(Way::Redis, stage.roles().0);
+        let (mut redis, value) = (via.redis(), login_value(&login.user, 1).to_string());
+        match without_followers(stage, via.node, || {
+            redis.ask(&["SET", &login.token, &value])
+        }) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
+            Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING") => {
+                assert_eq!(via.saved(&login), 0, "the SET got {error}");
+                Err(error)
             }
-        },
-    );
+            other => panic!("{other:?} without a majority"),
+        }
+    });
 }
 
 /// What a client does with its connection when it gives up.
@@ -288,7 +281,7 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
     let puts: Vec<_> = puts.collect();
 
     stage.cluster.pause(sleeper);
-    wait_for("all threads of the node have stopped", PATIENCE, || {
+    wait_for("all threads of the node have stopped", || {
         is_stopped(stage.cluster.pid(sleeper)).then_some(())
     });
     let (mut cases, mut waiting, mut waiting_puts) = (Cases::new(), Vec::new(), Vec::new());
@@ -357,22 +350,18 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
         &login_value(&login.user, 3).to_string(),
     ];
     assert_eq!(waiting[0].ask_surely(&set), ok());
-    wait_until(
-        "an answer for a client that has stopped sending",
-        PATIENCE,
-        || {
-            let mut redis = at_sleeper.redis();
-            let answer = redis
-                .send(&set)
-                .and_then(|()| redis.stop_sending())
-                .and_then(|()| redis.answer());
-            answer
-                .as_ref()
-                .is_ok_and(|it| *it == ok())
-                .then_some(())
-                .ok_or(format!("{answer:?}"))
-        },
-    );
+    wait_until("an answer for a client that has stopped sending", || {
+        let mut redis = at_sleeper.redis();
+        let answer = redis
+            .send(&set)
+            .and_then(|()| redis.stop_sending())
+            .and_then(|()| redis.answer());
+        answer
+            .as_ref()
+            .is_ok_and(|it| *it == ok())
+            .then_some(())
+            .ok_or(format!("{answer:?}"))
+    });
 }
 
 /// After a long pause, a node is stale, and asks the leader before it reads the body of a write.
@@ -383,7 +372,7 @@ fn catching_up_makes_no_write_new(stage: &Stage) {
         .via(Way::Http, sleeper)
         .put_data(&login, &login_value(&login.user, 1));
     stage.cluster.pause(sleeper);
-    wait_for("all threads of the node have stopped", PATIENCE, || {
+    wait_for("all threads of the node have stopped", || {
         is_stopped(stage.cluster.pid(sleeper)).then_some(())
     });
     let mut connection = put.connect().expect("the kernel takes the connection");
@@ -416,7 +405,7 @@ fn ok() -> RedisAnswer {
 /// may win. A round in which a node could not decide does not count, but must not have two winners.
 fn race(stage: &Stage, ready: fn(&mut RedisClient, &str, &str), last: fn(&str) -> Vec<&str>) {
     let mut decided = 0;
-    wait_until("enough races are decided", PATIENCE, || {
+    wait_until("enough races are decided", || {
         let (key, via) = (new_key(), stage.via(Way::Redis, 1));
         assert_eq!(
             Answer::settled(|| via.command(&["SET", &key, "first", "EX", "600"])),
@@ -467,7 +456,7 @@ fn long_pipeline_is_not_refused(stage: &Stage) {
     const SAVES: u64 = 100;
     (1..=3).for_each(|node| stage.cluster.set_links_of(node, LinkState::Delay(12)));
     // A busy machine can stall the node. A node that refuses long pipelines does so each time.
-    wait_until("a pipeline without a refusal", PATIENCE, || {
+    wait_until("a pipeline without a refusal", || {
         let (login, via) = (
             stage.login(Way::Redis, 1),
             stage.via(Way::Redis, stage.roles().0),

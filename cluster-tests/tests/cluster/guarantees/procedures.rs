@@ -7,7 +7,7 @@ use super::stage::{Stage, add_application, admin, sign_in, verifier_says, with_k
 use super::ways::{Answer, Login, Origin, Way};
 use cluster_tests::binary;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisAnswer;
 use cluster_tests::stored::login_value;
@@ -69,7 +69,7 @@ fn assert_writable(stage: &Stage, way: Way, node: u64, login: &Login) {
 }
 
 fn restart(cluster: &TestCluster, node: u64, change: impl FnOnce()) {
-    cluster.terminate(node, PATIENCE);
+    cluster.terminate(node);
     change();
     cluster.start(node);
     cluster.all_fresh();
@@ -202,7 +202,7 @@ fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, ended: 
         cluster.command(&["revocations", "export", "--out", export, "--backup", backup]);
     let exporting = binary::start(&mut command).expect("the command can be run");
     let _ends_with_the_test = KillOnDrop(exporting);
-    wait_until("the export has all endings", PATIENCE, || {
+    wait_until("the export has all endings", || {
         let written = std::fs::read_to_string(export).unwrap_or_default();
         match ended.iter().find(|(_, login)| !written.contains(&login.id)) {
             None if written.ends_with('\n') => Ok(()),
@@ -260,20 +260,16 @@ pub(super) fn upgrade(cells: &Cells) {
         cases.extend(pairs_without_provider(cells, &stage, 1));
         restart(&stage.cluster, node, || stage.cluster.speaks_newest(node));
     }
-    let forum = wait_until(
-        "the cluster has the new level",
-        PATIENCE,
-        || match add_forum.ask() {
-            answer if answer.status == 201 => Ok(with_key(&stage.cluster, "forum", &answer.body)),
-            answer => Err(answer.text),
-        },
-    );
+    let forum = wait_until("the cluster has the new level", || match add_forum.ask() {
+        answer if answer.status == 201 => Ok(with_key(&stage.cluster, "forum", &answer.body)),
+        answer => Err(answer.text),
+    });
     add_provider.expect(201);
     let with_id_token = cases
         .iter()
         .filter(|(_, it)| it.active.id_token.is_some())
         .count();
-    wait_until("the stored sessions are linked", PATIENCE, || {
+    wait_until("the stored sessions are linked", || {
         let list = admin(&stage.cluster, "GET", "/admin/v1/providers").expect(200);
         (list["providers"][0]["linked_sessions"] == with_id_token)
             .then_some(())

@@ -3,7 +3,7 @@
 use super::request::Request;
 use super::stage::{Stage, admin, new_user};
 use super::ways::{Answer, Caller, Login, Via, Way};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::mock::{MockProvider, ProviderKey};
 use cluster_tests::stored::{login_value, new_key};
@@ -91,7 +91,7 @@ pub(super) fn is_audited(via: Via<'_>, login: &Login) {
         via.learn_signature(token);
     }
     via.logout(&refused).expect(400);
-    wait_until("the node's log has the refusal", PATIENCE, || {
+    wait_until("the node's log has the refusal", || {
         let log = via.cluster.log(via.node);
         log.contains("aud is not the client id")
             .then_some(())
@@ -99,7 +99,7 @@ pub(super) fn is_audited(via: Via<'_>, login: &Login) {
     });
     via.logout(&token).expect(200);
     let target = format!("sub {} sid {}", login.user, login.sid);
-    let entry = wait_until("one entry for the logout", PATIENCE, || {
+    let entry = wait_until("one entry for the logout", || {
         let page = admin(via.cluster, "GET", "/admin/v1/audit?limit=1000").expect(200);
         let shown = page.to_string();
         assert!(!shown.contains(&token), "{shown}");

@@ -1,10 +1,10 @@
 //! HTTP requests with any credential. A request can wait in the socket of a paused node.
 
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http::HttpAnswer;
 use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
+use test_support::DEADLINE;
 
 #[derive(Clone)]
 pub(super) struct Request {
@@ -45,7 +45,7 @@ impl Request {
 
     pub(super) fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect(&self.to)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(DEADLINE))?;
         Ok(Connection(BufReader::new(stream)))
     }
 
@@ -60,7 +60,7 @@ impl Request {
     /// Repeats the request while the node asks for that.
     #[track_caller]
     pub(super) fn ask_surely(&self) -> HttpAnswer {
-        cluster_tests::facts::wait_until("a final answer", PATIENCE, || match self.ask() {
+        cluster_tests::facts::wait_until("a final answer", || match self.ask() {
             answer if matches!(answer.status, 503 | 504) => Err(format!("{answer:?}")),
             answer => Ok(answer),
         })

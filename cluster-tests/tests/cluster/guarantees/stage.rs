@@ -4,7 +4,7 @@ use super::provider::{add_provider, settings_of};
 use super::request::Request;
 use super::ways::{Caller, Login, Origin, Via, text};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::mock::ALLOW_LOOPBACK;
 use curfew_verifier::Verifier;
@@ -74,11 +74,9 @@ impl Stage {
             .any_audience()
             .start()
             .expect("a verifier starts");
-        wait_until("the verifier is fresh", PATIENCE, || {
-            match verifier.status() {
-                status if status.fresh && status.keys > 0 => Ok(()),
-                status => Err(format!("{status:?}")),
-            }
+        wait_until("the verifier is fresh", || match verifier.status() {
+            status if status.fresh && status.keys > 0 => Ok(()),
+            status => Err(format!("{status:?}")),
         });
         verifier
     }
@@ -132,16 +130,14 @@ pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String
 /// Waits until a verifier has this verdict on the first JWT of a session.
 #[track_caller]
 pub(super) fn verifier_says(verifier: &Verifier, login: &Login, wanted: Result<(), &str>) {
-    wait_until(
-        &format!("{wanted:?} for {login:?}"),
-        PATIENCE,
-        || match verifier
+    wait_until(&format!("{wanted:?} for {login:?}"), || {
+        match verifier
             .verify(&login.jwt)
             .map(drop)
             .map_err(|refused| refused.code().to_owned())
         {
             said if said == wanted.map_err(str::to_owned) => Ok(()),
             said => Err(format!("{said:?}")),
-        },
-    );
+        }
+    });
 }

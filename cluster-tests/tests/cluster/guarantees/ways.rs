@@ -5,7 +5,7 @@ use super::request::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::client::ReadLevel;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -147,7 +147,7 @@ impl Answer {
     /// Repeats a call until its answer is final.
     #[track_caller]
     pub(super) fn settled(mut call: impl FnMut() -> Self) -> Self {
-        wait_until("a final answer", PATIENCE, || match call() {
+        wait_until("a final answer", || match call() {
             Self::NotNow(why) | Self::Unknown(why) => Err(why),
             answer => Ok(answer),
         })
@@ -242,7 +242,7 @@ impl<'a> Via<'a> {
     pub(super) fn start(self, user: &str) -> Login {
         let (sid, id_token) = self.log_in_at_provider(user);
         let try_start = || self.try_start_with(user, id_token.as_deref());
-        let token = wait_until("a start", PATIENCE, || match try_start() {
+        let token = wait_until("a start", || match try_start() {
             (Answer::Yes, token) => Ok(token),
             (Answer::No(why), _) => panic!("{:?} refuses a start: {why}", self.way),
             (other, _) => Err(format!("{other:?}")),
@@ -499,7 +499,7 @@ impl<'a> Via<'a> {
 
     #[track_caller]
     pub(super) fn redis(self) -> RedisClient {
-        wait_until("a connection", PATIENCE, || {
+        wait_until("a connection", || {
             RedisClient::connect(self.cluster.redis(self.node), &self.caller.key)
                 .map_err(|it| it.to_string())
         })

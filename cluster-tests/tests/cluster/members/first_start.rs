@@ -8,7 +8,6 @@
 //!    The cluster forms when the last has started, not before.
 
 use cluster_tests::client::ReadLevel;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use std::collections::BTreeSet;
@@ -27,7 +26,7 @@ fn wrong_list_of_peers_prevents_a_cluster() {
         Duration::from_secs(2),
         || (1..=3).all(|node| unformed(&cluster, node)),
     );
-    wait_until("node 1 says that node 3's list differs", PATIENCE, || {
+    wait_until("node 1 says that node 3's list differs", || {
         let told = cluster
             .status(1)
             .and_then(|it| it.waiting_for)
@@ -69,7 +68,7 @@ fn cluster_forms_when_the_last_node_starts() {
 /// Waits until the node answers, and checks that it has not formed a cluster.
 #[track_caller]
 fn waits(cluster: &TestCluster, node: u64) {
-    wait_until(&format!("node {node} answers"), PATIENCE, || {
+    wait_until(&format!("node {node} answers"), || {
         cluster.readyz(node).ok_or_else(|| cluster.log(node))
     });
     assert!(unformed(cluster, node));

@@ -1,6 +1,5 @@
 //! Leadership moves to the node with the highest `raft.leader_priority`.
 
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use serde_json::json;
@@ -12,15 +11,13 @@ fn leader_moves_to_the_preferred_node() {
     cluster.start_all();
     cluster.all_fresh();
     let client = cluster.client("story");
-    wait_for("node 1 leads", PATIENCE, || {
+    wait_for("node 1 leads", || {
         let to = json!({"node_id": 1});
         client
             .admin(1, "POST", "/admin/v1/cluster/leader/transfer", Some(&to))
             .ok()
     });
-    wait_for("node 3 leads", PATIENCE, || {
-        cluster.leader().filter(|id| *id == 3)
-    });
+    wait_for("node 3 leads", || cluster.leader().filter(|id| *id == 3));
     assert!(cluster.log(1).contains("to a better place"));
     facts::happy_end(&cluster);
 }

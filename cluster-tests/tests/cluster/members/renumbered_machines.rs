@@ -10,7 +10,6 @@
 //!    members have the new addresses.
 
 use cluster_tests::binary;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::{NetworkMachines, said_by};
 use cluster_tests::machines::{reachable, said, voters};
@@ -28,7 +27,7 @@ fn renumbered_machines_keep_their_sessions() {
     machines.serve(1, node, &["serve", "--advertise", &old]);
     let invitation = cluster_tests::machines::invitation(&machines, 2);
     (2..=3).for_each(|machine| machines.join(machine, &invitation, ""));
-    wait_until("all three vote", PATIENCE, || match voters(&machines, 1) {
+    wait_until("all three vote", || match voters(&machines, 1) {
         Ok(voters) if voters.len() == 3 => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -86,7 +85,7 @@ fn renumbered_machines_keep_their_sessions() {
     }
     (1..=3).for_each(|machine| is_active(&machines, machine));
     (1..=3).for_each(|id| reachable(&machines, 1, id));
-    wait_until("the members have the new addresses", PATIENCE, || {
+    wait_until("the members have the new addresses", || {
         let mut seen = addresses(&machines, 1);
         // Machines 2 and 3 have joined at the same time.
         seen.sort();
@@ -101,7 +100,6 @@ fn renumbered_machines_keep_their_sessions() {
 fn is_active(machines: &NetworkMachines, machine: u64) {
     wait_until(
         &format!("the session is active on machine {machine}"),
-        PATIENCE,
         || {
             let seen = machines.curfew(
                 machine,

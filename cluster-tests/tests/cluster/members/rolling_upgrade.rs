@@ -18,7 +18,7 @@
 use cluster_tests::chance::Chance;
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use serde_json::json;
@@ -86,27 +86,21 @@ fn nodes_are_upgraded_one_by_one() {
     let upgrade = || {
         for node in 1..=3 {
             as_this(node);
-            let status = cluster.terminate(node, PATIENCE);
+            let status = cluster.terminate(node);
             assert_eq!(status.code(), Some(0), "node {node}: {status}");
             cluster.start(node);
             cluster.all_fresh();
         }
-        wait_until(
-            "several settings change in one step",
-            PATIENCE,
-            || match change(2) {
-                WriteOutcome::Done(_) => Ok(()),
-                other => Err(format!("{other:?}")),
-            },
-        );
+        wait_until("several settings change in one step", || match change(2) {
+            WriteOutcome::Done(_) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
         let leader = cluster.wait_leader();
         as_this(4);
         cluster.start(4);
         crate::add_member(&cluster, leader, 4);
-        wait_until(
-            "node 4 takes the place of node 3",
-            PATIENCE,
-            || match client.admin(
+        wait_until("node 4 takes the place of node 3", || {
+            match client.admin(
                 1,
                 "POST",
                 "/admin/v1/cluster/members/3/replace",
@@ -114,8 +108,8 @@ fn nodes_are_upgraded_one_by_one() {
             ) {
                 WriteOutcome::Done(_) => Ok(()),
                 other => Err(format!("{other:?}")),
-            },
-        );
+            }
+        });
     };
     load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         load::beside(1, starting, upgrade)
@@ -133,7 +127,7 @@ fn nodes_are_upgraded_one_by_one() {
         Some(_) => (4, "has the store format"),
         None => (1, "node 4 speaks peer protocols"),
     };
-    wait_until("node 4 is refused", PATIENCE, || {
+    wait_until("node 4 is refused", || {
         let log = cluster.log(refused_by);
         if log.contains(reason) {
             Ok(())

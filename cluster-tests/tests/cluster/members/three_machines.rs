@@ -11,7 +11,6 @@
 //!    the node is fresh again.
 
 use cluster_tests::binary;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use serde_json::Value;
@@ -47,13 +46,13 @@ fn three_machines_form_an_encrypted_cluster() {
         );
     }
 
-    let root_key = wait_until("the first node has made the root key", PATIENCE, || {
+    let root_key = wait_until("the first node has made the root key", || {
         std::fs::read_to_string(machines.home(1).join("curfew-data/root.key"))
             .map_err(|error| format!("{error}; {}", machines.log(1)))
     });
     for machine in 1..=3 {
         std::fs::write(machines.home(machine).join("key"), &root_key).expect("the key is written");
-        wait_until("all three vote", PATIENCE, || votes(&machines, machine));
+        wait_until("all three vote", || votes(&machines, machine));
     }
 
     let started = curfew(&machines, 1, &["session", "start", USER, "--json"]);
@@ -104,7 +103,7 @@ fn three_machines_form_an_encrypted_cluster() {
 
     let last = said_by(&curfew(&machines, 1, &["session", "start", USER]));
     machines.plug(3, false);
-    wait_until("the node without a cable is stale", PATIENCE, || {
+    wait_until("the node without a cable is stale", || {
         let seen = said_by(&curfew(
             &machines,
             3,
@@ -117,11 +116,11 @@ fn three_machines_form_an_encrypted_cluster() {
         }
     });
     std::fs::write(machines.home(2).join("token"), last).expect("the token is written");
-    wait_until("the others go on", PATIENCE, || {
+    wait_until("the others go on", || {
         done(&curfew(&machines, 2, &authenticate))
     });
     machines.plug(3, true);
-    wait_until("the node with its cable is fresh", PATIENCE, || {
+    wait_until("the node with its cable is fresh", || {
         let seen = said_by(&curfew(
             &machines,
             3,

@@ -10,7 +10,6 @@
 //!    it there.
 
 use cluster_tests::binary;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::{NetworkMachines, said_by};
 use cluster_tests::machines::{reachable, voters};
@@ -42,14 +41,12 @@ fn five_machines_survive_their_network() {
 
     machines.stop(1);
     machines.stop(5);
-    wait_until("three of five go on", PATIENCE, || {
-        starts_a_session(&machines, 2)
-    });
+    wait_until("three of five go on", || starts_a_session(&machines, 2));
     machines.serve(1, node, &first);
     machines.serve(5, node, &["join"]);
     (1..=5).for_each(|machine| reachable(&machines, 2, machine));
 
-    let leader = wait_until("a leader is known", PATIENCE, || {
+    let leader = wait_until("a leader is known", || {
         machines
             .members(2)?
             .iter()
@@ -63,14 +60,12 @@ fn five_machines_survive_their_network() {
         _ => (2, 3),
     };
     machines.mute(mute, leader, true);
-    wait_until("the muted node is stale", PATIENCE, || {
+    wait_until("the muted node is stale", || {
         is_ready(&machines, mute, false)
     });
-    wait_until("the others go on", PATIENCE, || {
-        starts_a_session(&machines, other)
-    });
+    wait_until("the others go on", || starts_a_session(&machines, other));
     machines.mute(mute, leader, false);
-    wait_until("the node that can send again is fresh", PATIENCE, || {
+    wait_until("the node that can send again is fresh", || {
         is_ready(&machines, mute, true)
     });
 
@@ -85,7 +80,7 @@ fn five_machines_survive_their_network() {
     machines.stop(other);
     machines.renumber(other, NEW_ADDRESS);
     machines.serve(other, node, &["serve", "--advertise", NEW_ADDRESS]);
-    wait_until("the moved node serves", PATIENCE, || {
+    wait_until("the moved node serves", || {
         starts_a_session(&machines, other)
     });
     reachable(&machines, leader, id);
@@ -108,14 +103,12 @@ fn machine_of(member: &Value) -> u64 {
 }
 
 fn all_vote(machines: &NetworkMachines, asked: u64, count: u64) {
-    wait_until(
-        &format!("all {count} nodes vote"),
-        PATIENCE,
-        || match voters(machines, asked) {
+    wait_until(&format!("all {count} nodes vote"), || {
+        match voters(machines, asked) {
             Ok(voters) if voters.len() as u64 == count => Ok(()),
             other => Err(format!("{other:?}\n{}", machines.log(count))),
-        },
-    );
+        }
+    });
 }
 
 fn starts_a_session(machines: &NetworkMachines, machine: u64) -> Result<(), String> {

@@ -9,7 +9,6 @@
 //! 4. The same happens to the leader. The others elect a new one and go on.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, WriteOutcome};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use std::time::Duration;
@@ -63,7 +62,7 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
     cluster.cut_off(lonely);
     cluster.fresh(&majority);
     let revoked = client.revoke_surely(majority[0], &session);
-    wait_until("the lonely node is stale", PATIENCE, || {
+    wait_until("the lonely node is stale", || {
         match client.authenticate(lonely, &session, ReadLevel::Local) {
             ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -84,7 +83,7 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
         "a write without a majority"
     );
     let beats = subscriber.told().len();
-    subscriber.wait("heartbeats that are not fresh", PATIENCE, |told| {
+    subscriber.wait("heartbeats that are not fresh", |told| {
         let unfresh = told[beats..]
             .iter()
             .filter(|it| it.event == "heartbeat" && it.json()["fresh"] == false)
@@ -101,12 +100,12 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
             .authenticate(lonely, &session, ReadLevel::Local)
             .is_no("session_revoked")
     );
-    subscriber.wait("the revocation", PATIENCE, |told| {
+    subscriber.wait("the revocation", |told| {
         told.iter()
             .any(|it| it.event == "revocation" && it.index() == Some(revoked.index))
             .then_some(())
     });
-    subscriber.wait("that the node is fresh again", PATIENCE, |told| {
+    subscriber.wait("that the node is fresh again", |told| {
         told.iter()
             .any(|it| {
                 it.event == "heartbeat"

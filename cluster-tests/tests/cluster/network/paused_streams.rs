@@ -8,7 +8,7 @@
 
 use crate::verifiers::sidecar::{followed, sidecar, verify};
 use cluster_tests::client::StartedSession;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::service::ServiceProcess;
 
@@ -43,9 +43,7 @@ fn paused_node_keeps_its_streams() {
     accepts(&sidecar, &session);
 
     cluster.pause(1);
-    sidecar.wait("503 verifier_stale", PATIENCE, |it| {
-        verify(it, &session.jwt)
-    });
+    sidecar.wait("503 verifier_stale", |it| verify(it, &session.jwt));
     cluster.resume(1);
     accepts(&sidecar, &session);
     has_had_one_stream(&cluster, &sidecar, &session);
@@ -61,9 +59,7 @@ fn paused_node_is_left_for_a_fresh_one() {
 
     let paused = followed(&cluster, &sidecar);
     cluster.pause(paused);
-    wait_for("a second stream", PATIENCE, || {
-        (streams(&sidecar) > 1).then_some(())
-    });
+    wait_for("a second stream", || (streams(&sidecar) > 1).then_some(()));
     accepts(&sidecar, &session);
     assert_ne!(followed(&cluster, &sidecar), paused);
     cluster.resume(paused);
@@ -72,16 +68,14 @@ fn paused_node_is_left_for_a_fresh_one() {
 
 #[track_caller]
 fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
-    sidecar.wait("200", PATIENCE, |it| verify(it, &session.jwt));
+    sidecar.wait("200", |it| verify(it, &session.jwt));
 }
 
 /// Checks that the first stream of the sidecar is its only one, and still delivers.
 #[track_caller]
 fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
     cluster.client("ends").revoke_surely(1, session);
-    sidecar.wait("401 session_revoked", PATIENCE, |it| {
-        verify(it, &session.jwt)
-    });
+    sidecar.wait("401 session_revoked", |it| verify(it, &session.jwt));
     assert_eq!(streams(sidecar), 1, "{}", sidecar.log());
 }
 

@@ -7,7 +7,6 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisClient;
@@ -19,7 +18,7 @@ const SESSIONS: u64 = 4_000;
 /// Repeats a request while the cluster has no leader.
 fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
     let client = cluster.client("story");
-    wait_until(path, PATIENCE, || {
+    wait_until(path, || {
         match client.ask_admin(node, "POST", path, Some(body)) {
             Ok(answer) if answer.status < 300 && !answer.text.contains("\"retry\"") => {
                 Ok(serde_json::from_str(&answer.text).expect("JSON"))
@@ -63,11 +62,9 @@ fn new_leader_goes_on_reading_sessions() {
         let fields = json!({"user": ["account.number"]});
         let cluster = &cluster;
         scope.spawn(move || post(cluster, node, "/admin/v1/applications/shop/fields", &fields));
-        wait_until("the walk has begun", PATIENCE, || {
-            match report(cluster, node) {
-                it if it["reading_again"] == true || it["with_user"] != 0 => Ok(()),
-                it => Err(it.to_string()),
-            }
+        wait_until("the walk has begun", || match report(cluster, node) {
+            it if it["reading_again"] == true || it["with_user"] != 0 => Ok(()),
+            it => Err(it.to_string()),
         });
         post(
             cluster,
@@ -79,22 +76,17 @@ fn new_leader_goes_on_reading_sessions() {
     });
 
     let key = shop["key"].as_str().expect("a key");
-    let page = wait_until("a page", PATIENCE, || {
+    let page = wait_until("a page", || {
         let page = RedisClient::connect(cluster.redis(node), key)
             .and_then(|mut it| it.get(&format!("sess:{last}")));
         page.map_err(|error| error.to_string())
     });
     assert_eq!(page, None);
-    wait_until("all users are found", PATIENCE, || {
-        match report(&cluster, node) {
-            it if it["reading_again"] == false
-                && it["with_user"] == last
-                && it["sessions"] == last =>
-            {
-                Ok(())
-            }
-            it => Err(it.to_string()),
+    wait_until("all users are found", || match report(&cluster, node) {
+        it if it["reading_again"] == false && it["with_user"] == last && it["sessions"] == last => {
+            Ok(())
         }
+        it => Err(it.to_string()),
     });
     cluster.start(leader);
     facts::happy_end(&cluster);

@@ -8,7 +8,6 @@
 //!    PHP the old one. Every node has the new login.
 
 use cluster_tests::chance::Chance;
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -71,7 +70,7 @@ fn revoked_while_saved(
     let user = format!("user-{browser}");
     let key = application.key(browser, 1);
     let first_value = application.value(&user, 1);
-    let page = wait_until("a page has read the session", PATIENCE, || {
+    let page = wait_until("a page has read the session", || {
         let mut page = connect(cluster, reads)?;
         get(&mut page, &key)?;
         set(&mut page, &key, &first_value)?;
@@ -93,7 +92,7 @@ fn revoked_while_saved(
     assert_value_everywhere(cluster, &key, None);
 
     let (key, value) = (application.key(browser, 2), application.value(&user, 3));
-    wait_until("the user has logged in again", PATIENCE, || {
+    wait_until("the user has logged in again", || {
         let mut login = connect(cluster, saves)?;
         // An earlier attempt with an unknown outcome may have been applied.
         let found = get(&mut login, &key)?;
@@ -111,7 +110,7 @@ fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
     let (client, body) = (cluster.client("story"), json!({"user_id": user}));
     let idempotency_key = format!("revoke-{key}");
     let headers = [("Idempotency-Key", idempotency_key.as_str())];
-    wait_until("a revocation", PATIENCE, || {
+    wait_until("a revocation", || {
         let response = client.ask_with(node, "POST", "/v1/sessions/revoke", Some(&body), &headers);
         let response = response.map_err(|error| error.to_string())?;
         println!(
@@ -124,11 +123,8 @@ fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
 
 #[track_caller]
 fn assert_value_everywhere(cluster: &TestCluster, key: &str, expected: Option<&str>) {
-    let found = [1, 2, 3].map(|node| {
-        wait_until("a read", PATIENCE, || {
-            get(&mut connect(cluster, node)?, key)
-        })
-    });
+    let found =
+        [1, 2, 3].map(|node| wait_until("a read", || get(&mut connect(cluster, node)?, key)));
     assert_eq!(
         found.each_ref().map(Option::as_deref),
         [expected; 3],

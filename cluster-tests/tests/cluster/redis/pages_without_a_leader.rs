@@ -6,7 +6,6 @@
 //!    finds the session gone, and none shows fewer visits than were acknowledged.
 //! 3. All nodes are killed and started again. The last acknowledged visit is there.
 
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -26,9 +25,7 @@ struct Browser {
 impl Browser {
     /// Reloads the page until it comes.
     fn page_soon(&mut self) {
-        wait_until("a page", PATIENCE, || {
-            self.page().map_err(|error| error.to_string())
-        });
+        wait_until("a page", || self.page().map_err(|error| error.to_string()));
     }
 
     /// Reads the session, and saves the next visit.

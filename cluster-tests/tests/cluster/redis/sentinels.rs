@@ -6,7 +6,6 @@
 //!    `CLUSTER SLOTS`. Its Sentinel names no master.
 //! 4. The follower stops. Its Sentinel names another node first, and the open connection still works.
 
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -52,7 +51,7 @@ impl Stage {
         words: &[&str],
         wanted: &str,
     ) {
-        wait_until(wanted, PATIENCE, || {
+        wait_until(wanted, || {
             match connect().and_then(|mut it| it.ask(words)).map(text) {
                 Ok(answer) if answer.contains(wanted) => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -160,7 +159,7 @@ fn sentinels_send_clients_to_a_serving_node() {
 
     let mut open = stage.redis(node).expect("a connection");
     std::thread::scope(|scope| {
-        scope.spawn(|| assert!(cluster.terminate(node, PATIENCE).success()));
+        scope.spawn(|| assert!(cluster.terminate(node).success()));
         hears(
             &mut subscriber,
             &format!("+switch-master curfew {} ", stage.address(node)),

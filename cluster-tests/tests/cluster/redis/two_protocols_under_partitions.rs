@@ -12,7 +12,7 @@
 
 use cluster_tests::chance::Chance;
 use cluster_tests::clock::{now_us, park};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, Operation};
 use cluster_tests::load;
@@ -90,7 +90,7 @@ fn clients_go_on(cluster: &TestCluster) {
         |it| matches!(it.operation, Operation::RevokeSession { .. }) && it.is_acknowledged(),
         |it| matches!(it.operation, Operation::Load { .. }),
     ];
-    wait_for("the clients go on", PATIENCE, || {
+    wait_for("the clients go on", || {
         let mut lines = cluster.recorder().lines();
         lines.retain(|it| it.t0 > since);
         let has_enough =

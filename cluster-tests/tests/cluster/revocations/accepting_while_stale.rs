@@ -13,7 +13,7 @@
 //!    that the node is fresh. The node is killed, and a confirmation names the longer time.
 
 use cluster_tests::client::{AckedRevocation, RecordingClient};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::feed::FeedSubscriber;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
 /// Waits until a subscriber hears from the node that it is fresh.
 #[track_caller]
 fn hears_fresh(follower: &FeedSubscriber, node: u64) {
-    follower.wait("a fresh node", PATIENCE, |told| {
+    follower.wait("a fresh node", |told| {
         told.iter()
             .any(|it| it.node == node && it.json()["fresh"] == true)
             .then_some(())
@@ -81,7 +81,7 @@ fn stale_accepting_verifier_is_always_named() {
     drop(follower);
     cluster.start(node);
     cluster.all_fresh();
-    let early = wait_until("an early confirmation", PATIENCE, || {
+    let early = wait_until("an early confirmation", || {
         let revoked = revoke(&client, asked);
         if revoked.confirmed["early"] == true {
             Ok(revoked)
@@ -94,7 +94,7 @@ fn stale_accepting_verifier_is_always_named() {
     let others: Vec<u64> = (1..=3).filter(|it| *it != node).collect();
     others.iter().for_each(|it| cluster.kill(*it));
     let longer = cluster.follow(node, None, "ack=1&stale=accept&accept_seconds=61");
-    longer.wait("a heartbeat", PATIENCE, |told| {
+    longer.wait("a heartbeat", |told| {
         told.iter()
             .any(|it| it.event == "heartbeat" && it.node == node)
             .then_some(())

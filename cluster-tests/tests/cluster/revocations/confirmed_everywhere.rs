@@ -16,7 +16,7 @@ use cluster_tests::acking::AckingSubscriber;
 use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient};
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
@@ -49,7 +49,7 @@ fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
 /// Waits until confirmations are early. A node that has just started does not know all leases, so
 /// its confirmations are not.
 fn settled(client: &RecordingClient, node: u64) {
-    wait_until("an early confirmation", PATIENCE, || {
+    wait_until("an early confirmation", || {
         let revoked = revoke(client, node);
         if revoked.confirmed["early"] == true {
             Ok(())
@@ -80,7 +80,7 @@ fn confirmation_is_early_when_all_acknowledge() {
         .collect();
     let plain = cluster.follow(2, None, "");
     verifiers.iter().for_each(|verifier| verifier.wait_hello(1));
-    plain.wait("a hello", PATIENCE, |told| (!told.is_empty()).then_some(()));
+    plain.wait("a hello", |told| (!told.is_empty()).then_some(()));
 
     let session = client.start_surely(2, "ada");
     let revoked = client.revoke_surely(3, &session);
@@ -134,7 +134,7 @@ fn moved_verifier_also_counts_at_its_old_node() {
     let mut connections = 1;
     // The lease of the verifier at its old node lasts `max_staleness`. On a slow machine it may expire
     // before the revocation; then try again.
-    wait_until("it is counted twice", PATIENCE, || {
+    wait_until("it is counted twice", || {
         verifier.0.break_off();
         connections += 1;
         verifier.wait_hello(connections);
@@ -217,28 +217,27 @@ fn lagging_node_still_hears_the_others() {
     // The asked node forwards the revocation, but does not get the log entry. Soon this node
     // decides that the leader is lost, and forwards nothing. Then the test tries again. It also
     // tries again after a change of leader, because a new leader would send the entry.
-    let (leader, asked, revoked) =
-        wait_until("it is asked while it knows the leader", PATIENCE, || {
-            cluster.heal();
-            let leader = cluster.all_fresh();
-            let asked = (1..=3)
-                .find(|node| *node != leader && *node != other)
-                .expect("another");
-            let session = client.start_surely(leader, "ada");
-            cluster.set_link(leader, asked, LinkState::Cut);
-            let revoked = client
-                .clone()
-                .without_retries()
-                .revoke(asked, &session)
-                .ok()
-                .ok_or("refused, or unknown")?;
-            cluster.heal();
-            if cluster.wait_leader() == leader {
-                Ok((leader, asked, revoked))
-            } else {
-                Err("another leader".to_owned())
-            }
-        });
+    let (leader, asked, revoked) = wait_until("it is asked while it knows the leader", || {
+        cluster.heal();
+        let leader = cluster.all_fresh();
+        let asked = (1..=3)
+            .find(|node| *node != leader && *node != other)
+            .expect("another");
+        let session = client.start_surely(leader, "ada");
+        cluster.set_link(leader, asked, LinkState::Cut);
+        let revoked = client
+            .clone()
+            .without_retries()
+            .revoke(asked, &session)
+            .ok()
+            .ok_or("refused, or unknown")?;
+        cluster.heal();
+        if cluster.wait_leader() == leader {
+            Ok((leader, asked, revoked))
+        } else {
+            Err("another leader".to_owned())
+        }
+    });
     let heard = |node: u64| {
         !waited_for(&revoked, "no_answer").contains(&node)
             && !waited_for(&revoked, "behind").contains(&node)

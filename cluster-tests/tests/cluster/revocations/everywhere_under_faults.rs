@@ -14,7 +14,6 @@ use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::chance::Chance;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::{now_us, park};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::facts::{self};
@@ -77,7 +76,7 @@ fn confirmed_revocations_hold_under_random_faults() {
             while now_us() < until {
                 inject_fault(&cluster, &verifiers, &mut chance);
             }
-            wait_until("the history has enough operations", PATIENCE, || {
+            wait_until("the history has enough operations", || {
                 let ended = ended.lock().expect("no thread has panicked").clone();
                 has_enough_operations(&cluster, &names, &ended)
                     .inspect_err(|_| inject_fault(&cluster, &verifiers, &mut chance))

@@ -20,7 +20,7 @@
 mod findings;
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
-use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider, MockReceiver, ProviderKey};
@@ -32,6 +32,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use test_support::DEADLINE;
 
 /// The name of the application and of its provider, the client id, and the audience of the signals.
 const SHOP: &str = "shop";
@@ -115,9 +116,7 @@ fn provider_learns_that_a_logout_is_not_stored() {
     let judged = || shop.cluster.metric(1, "curfew_provider_tokens_total");
     let before = judged();
     shop.push_logout(1, &shop.provider.id_token(SHOP, "eve", "eve"), 400);
-    facts::wait_for("the token is judged", PATIENCE, || {
-        (judged() > before).then_some(())
-    });
+    facts::wait_for("the token is judged", || (judged() > before).then_some(()));
     let operator = shop.cluster.client("operator");
     let list = settled(200, || {
         operator.ask_admin(1, "GET", "/admin/v1/providers", None)
@@ -127,13 +126,13 @@ fn provider_learns_that_a_logout_is_not_stored() {
     let login = shop.start(1);
     [2, 3].into_iter().for_each(|node| shop.cluster.kill(node));
     let mut response = String::new();
-    let mut stream = shop.send_logout(1, &login, PATIENCE);
+    let mut stream = shop.send_logout(1, &login, DEADLINE);
     stream.read_to_string(&mut response).expect("a response");
     assert!(
         response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
         "{response}"
     );
-    facts::wait_for("the log names the login", PATIENCE, || {
+    facts::wait_for("the log names the login", || {
         shop.has_given_up(1, &login).then_some(())
     });
     shop.cluster.start(2);
@@ -151,7 +150,7 @@ fn logout_waits_until_the_keys_are_back() {
         let answer = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
         assert_eq!(answer.verdict(), "503 provider_keys_missing");
     }
-    shop.cluster.terminate(2, PATIENCE);
+    shop.cluster.terminate(2);
     assert!(shop.has_given_up(2, &lost), "{}", shop.cluster.log(2));
     shop.authenticate(3, &kept, 200);
     shop.wait_for_metric(3, "curfew_provider_failing", 1);
@@ -195,7 +194,7 @@ fn flood_for_another_provider_blocks_no_logout() {
     assert_ne!(push(&key), 503);
     shop.wait_for_the_end(2, &login);
 
-    shop.cluster.terminate(1, PATIENCE);
+    shop.cluster.terminate(1);
     let log = shop.cluster.log(1);
     let named = log.matches("gives up a logout").count();
     // A hundred a minute, of over 700.
@@ -228,7 +227,7 @@ fn receiver_hears_of_the_gap_after_a_restore() {
         cluster.data_dir(1).display().to_string(),
     );
     cluster.run_command(&["backup", "--out", &backup]);
-    cluster.terminate(1, PATIENCE);
+    cluster.terminate(1);
     cluster.wipe(1);
     cluster.run_command(&["restore", "--data-dir", &data_dir, &backup]);
     cluster.start(1);
@@ -238,7 +237,7 @@ fn receiver_hears_of_the_gap_after_a_restore() {
     shop.wait_for_state(&crm, |it| it["paused"] == "restored");
     assert!(crm.receiver.messages().is_empty());
     shop.repair(&crm);
-    let messages = facts::wait_for("the receiver has the logout", PATIENCE, || {
+    let messages = facts::wait_for("the receiver has the logout", || {
         let messages = crm.receiver.messages();
         let last = messages.last()?;
         last.body.contains(&login.user).then_some(messages)
@@ -260,7 +259,7 @@ impl Webhook {
     /// order. Returns the first copies.
     #[track_caller]
     fn wait_for(&self, ended: &[String]) -> Vec<Value> {
-        wait_until(&format!("{} has heard all", self.name), PATIENCE, || {
+        wait_until(&format!("{} has heard all", self.name), || {
             let messages = self.first_copies();
             let revocations = messages
                 .iter()
@@ -358,7 +357,7 @@ impl Shop {
     #[track_caller]
     fn wait_for_state(&self, webhook: &Webhook, is_wanted: impl Fn(&Value) -> bool) {
         let client = self.cluster.client("operator");
-        wait_until(&format!("the state of {}", webhook.name), PATIENCE, || {
+        wait_until(&format!("the state of {}", webhook.name), || {
             let list = settled(200, || {
                 client.ask_admin(1, "GET", "/admin/v1/webhooks", None)
             });
@@ -372,7 +371,7 @@ impl Shop {
     /// Waits until the series of a gauge have this sum.
     #[track_caller]
     fn wait_for_metric(&self, node: u64, name: &str, wanted: usize) {
-        wait_until(&format!("{name} is {wanted}"), PATIENCE, || {
+        wait_until(&format!("{name} is {wanted}"), || {
             let sum = self.cluster.metric(node, name).to_string();
             (sum == wanted.to_string()).then_some(()).ok_or(sum)
         });
@@ -451,7 +450,7 @@ impl Shop {
 
     #[track_caller]
     fn wait_for_the_end(&self, node: u64, login: &Login) {
-        wait_until("the session has ended", PATIENCE, || {
+        wait_until("the session has ended", || {
             match self.try_authenticate(node, login) {
                 Ok(answer) if answer.verdict() == "401 session_revoked" => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -504,7 +503,7 @@ impl Shop {
         }
         (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &good, 200));
         // The node checks refused tokens again after its next fetch, and counts them only then.
-        wait_until("the node has judged all tokens", PATIENCE, || {
+        wait_until("the node has judged all tokens", || {
             let count = judged() - judged_before;
             (count >= f64::from(2 * BAD_TOKENS))
                 .then_some(())
@@ -539,7 +538,7 @@ impl Shop {
 
     fn restart_with(&self, secrets: &[&str]) {
         for node in 1..=3 {
-            self.cluster.terminate(node, PATIENCE);
+            self.cluster.terminate(node);
             self.cluster.give_secrets(node, secrets);
             self.cluster.start(node);
             self.cluster.all_fresh();
@@ -582,7 +581,7 @@ impl Shop {
 
     #[track_caller]
     fn command(&self, node: u64, words: &[&str]) {
-        wait_until(words[0], PATIENCE, || {
+        wait_until(words[0], || {
             let redis = RedisClient::connect(self.cluster.redis(node), &self.key);
             match redis.and_then(|mut it| it.ask(words)) {
                 Ok(RedisAnswer::Word(_) | RedisAnswer::Number(_)) => Ok(()),
@@ -616,7 +615,7 @@ fn new_user() -> String {
 /// Repeats a request until its response is final. That must have this status. Returns its body.
 #[track_caller]
 fn settled<E: std::fmt::Debug>(status: u16, ask: impl Fn() -> Result<HttpAnswer, E>) -> Value {
-    let answer = wait_until("a final response", PATIENCE, || match ask() {
+    let answer = wait_until("a final response", || match ask() {
         Ok(answer) if !matches!(answer.status, 503 | 504) => Ok(answer),
         other => Err(format!("{other:?}")),
     });

@@ -12,7 +12,7 @@
 //! A second story: while a member has an earlier release, revocations are confirmed without a receipt.
 
 use crate::{SHORT_LOG, snapshot_and_purge};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for, wait_until};
 use serde_json::{Value, json};
 
@@ -26,14 +26,12 @@ fn ask(cluster: &TestCluster, node: u64, method: &str, path: &str, body: Option<
     );
     let headers = [("Idempotency-Key", key.as_str())];
     let headers = if body.is_some() { &headers[..] } else { &[] };
-    wait_until(
-        &format!("node {node} answers {path}"),
-        PATIENCE,
-        || match client.ask_admin_with(node, method, path, body, headers) {
+    wait_until(&format!("node {node} answers {path}"), || {
+        match client.ask_admin_with(node, method, path, body, headers) {
             Ok(answer) if answer.status == 200 => Ok(answer.body),
             other => Err(format!("{other:?}")),
-        },
-    )
+        }
+    })
 }
 
 fn get(cluster: &TestCluster, node: u64, path: &str) -> Value {
@@ -98,7 +96,7 @@ fn every_node_tells_the_same() {
     }
     // A node that has just started confirms only by the timer.
     let mut tries = 0;
-    wait_for("an early confirmation", PATIENCE, || {
+    wait_for("an early confirmation", || {
         tries += 1;
         let revoked = revoke(&cluster, 1, &format!("nobody-{tries}"));
         (revoked["confirmed"]["early"] == true).then_some(())
@@ -135,7 +133,7 @@ fn every_node_tells_the_same() {
     let lease_over = now(&cluster, alive[0]);
     for node in &alive {
         assert_refused_in_time(&second, *node);
-        let members = wait_for("the leader hears the other node", PATIENCE, || {
+        let members = wait_for("the leader hears the other node", || {
             let members = get(&cluster, *node, "/admin/v1/cluster")["members"].clone();
             alive
                 .iter()

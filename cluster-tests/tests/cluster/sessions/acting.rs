@@ -8,7 +8,7 @@
 
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use curfew_verifier::{Refused, Verifier};
 use serde_json::json;
@@ -24,7 +24,7 @@ fn service(cluster: &TestCluster, node: u64) -> Verifier {
         .api_key(cluster.root_key())
         .issuer(ISSUER);
     let verifier = builder.start().expect("a verifier");
-    wait_until("the verifier is fresh and has keys", PATIENCE, || {
+    wait_until("the verifier is fresh and has keys", || {
         let status = verifier.status();
         if status.fresh && status.keys > 0 {
             Ok(())

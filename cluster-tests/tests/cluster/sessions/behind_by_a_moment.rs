@@ -11,7 +11,7 @@
 //!    version, and keeps the first change.
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use serde_json::{Value, json};
@@ -155,7 +155,7 @@ impl LateFollower {
 /// during an election.
 #[track_caller]
 fn good(ask: impl Fn() -> Result<HttpAnswer, NoAnswer>) -> Value {
-    wait_until("an answer other than 503", PATIENCE, || {
+    wait_until("an answer other than 503", || {
         match ask().expect("an answer") {
             answer if answer.status == 503 => Err(answer.text),
             answer => {

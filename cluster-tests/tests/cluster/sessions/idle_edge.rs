@@ -10,7 +10,7 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -25,9 +25,7 @@ fn idle_edge() {
         let (client, mut nodes) = (&client, (1..=3).cycle());
         let uses = [1, 1, 2, 2, 3, 3].map(|idle| {
             let node = nodes.next().expect("a node");
-            scope.spawn(move || {
-                facts::wait_for("a use is accepted", PATIENCE, || used(client, node, idle))
-            })
+            scope.spawn(move || facts::wait_for("a use is accepted", || used(client, node, idle)))
         });
         uses.map(|it| it.join().expect("it was active all the while"))
     });
@@ -37,7 +35,7 @@ fn idle_edge() {
             .as_str()
             .expect("an idle time-out")
             .to_owned();
-        wait_until(&format!("an idle time-out of {idle} s"), PATIENCE, || {
+        wait_until(&format!("an idle time-out of {idle} s"), || {
             let shown = client
                 .ask(
                     2,

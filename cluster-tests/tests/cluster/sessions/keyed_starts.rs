@@ -10,7 +10,7 @@
 //!    has the same session and the same token.
 
 use cluster_tests::client::RecordingClient;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_for, wait_until};
 use cluster_tests::http::HttpAnswer;
 use serde_json::json;
@@ -49,7 +49,7 @@ fn keyed_starts_are_done_once_while_leaders_die() {
         }
         for round in 1..=2 {
             let enough = || (done.load(Ordering::SeqCst) >= BETWEEN_KILLS * round).then_some(());
-            wait_for("enough acknowledged starts", PATIENCE, enough);
+            wait_for("enough acknowledged starts", enough);
             let leader = cluster.wait_leader();
             cluster.kill(leader);
             cluster.fresh(&(1..=3).filter(|it| *it != leader).collect::<Vec<_>>());
@@ -128,7 +128,7 @@ fn start(client: &RecordingClient, node: u64, user: &str) -> Result<HttpAnswer, 
 /// response and the number of tries.
 fn start_until_done(client: &RecordingClient, first_node: u64, user: &str) -> (HttpAnswer, usize) {
     let mut tries = 0;
-    let answer = wait_until("an acknowledged start", PATIENCE, || {
+    let answer = wait_until("an acknowledged start", || {
         tries += 1;
         start(client, 1 + (first_node + tries as u64) % 3, user)
     });
@@ -141,7 +141,7 @@ fn same_everywhere(cluster: &TestCluster, user: &str, first: &HttpAnswer) {
         // On a busy machine the leader may change without a kill. A 503 means that nothing was
         // done, so the start is sent again.
         let again = move |node| {
-            wait_until("the first answer again", PATIENCE, || {
+            wait_until("the first answer again", || {
                 start(&cluster.client("again"), node, user)
             })
         };

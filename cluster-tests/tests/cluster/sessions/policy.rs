@@ -12,7 +12,7 @@
 //!    the bounds of earlier policies that still apply (`lingering`).
 
 use cluster_tests::client::{ReadLevel, RecordingClient};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
 
@@ -56,7 +56,7 @@ fn policy_is_state() {
         );
     }
     for feed in &feeds {
-        feed.wait("a heartbeat with the new bound", PATIENCE, |told| {
+        feed.wait("a heartbeat with the new bound", |told| {
             told.iter()
                 .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 6000)
                 .then_some(())
@@ -103,7 +103,6 @@ fn a_lower_bound_binds(cluster: &TestCluster) {
     client.revoke_surely(leader, &session);
     wait_until(
         "the follower that is cut off stops answering",
-        PATIENCE,
         || match client
             .clone()
             .without_retries()
@@ -138,7 +137,7 @@ fn changes_race(client: &RecordingClient) {
                         value
                     };
                     let body = json!({ name: value });
-                    wait_until(&format!("{name} is {value}"), PATIENCE, || {
+                    wait_until(&format!("{name} is {value}"), || {
                         match client.ask_admin(node, "PUT", "/admin/v1/policy", Some(&body)) {
                             Ok(answer) if answer.status == 200 => Ok(()),
                             other => Err(format!("{other:?}")),

@@ -11,7 +11,7 @@
 //! 4. Three nodes get the same new start at the same time, and begin one session.
 
 use cluster_tests::client::RecordingClient;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ impl IdempotentWrites {
     ) -> HttpAnswer {
         // A node that has just lost its leader answers 503 (nothing was done) or 504 (unknown). The
         // key makes it safe to repeat the write.
-        wait_until(&format!("node {node} answers {key}"), PATIENCE, || {
+        wait_until(&format!("node {node} answers {key}"), || {
             let answer = self
                 .client
                 .ask_with(node, method, path, body, &[("Idempotency-Key", key)])
@@ -214,7 +214,7 @@ fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]:
 #[track_caller]
 fn promoted_once(client: &RecordingClient, leader: u64) {
     let promote = |node| {
-        wait_until("node 4 is promoted", PATIENCE, || {
+        wait_until("node 4 is promoted", || {
             let write = client.admin_under(
                 "promote",
                 node,

@@ -9,7 +9,7 @@
 //! Many small steps of the leader's clock end no session, and a step does not change a certificate.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for, wait_until};
 use serde_json::json;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn clock_steps_never_resurrect() {
         .start_with(3, "ada", json!({"ttl_seconds": 2}))
         .done("a start with a short life");
     client.revoke_surely(1, &revoked);
-    wait_until("the short life is over", PATIENCE, || {
+    wait_until("the short life is over", || {
         let seen = client.authenticate(1, &expired, ReadLevel::Strict);
         if seen.is_no("session_expired") {
             Ok(())
@@ -66,7 +66,7 @@ fn leader_with_a_creeping_clock_hands_over() {
             !seen().is_no("session_expired")
         });
     }
-    wait_for("another node leads", PATIENCE, || {
+    wait_for("another node leads", || {
         cluster.leader().filter(|now| *now != leader)
     });
     let is_stepped = |node| cluster.metric(node, "curfew_raft_clock_stepped") > 0.0;
@@ -80,11 +80,9 @@ fn wrong_clock_does_not_date_a_certificate() {
     (1..=3).for_each(|node| cluster.start(node));
     let count = |text: &str| cluster.log(2).matches(text).count();
     let issued = || count("the node has issued its certificate");
-    wait_for("node 2 has a certificate", PATIENCE, || {
-        (issued() == 1).then_some(())
-    });
+    wait_for("node 2 has a certificate", || (issued() == 1).then_some(()));
     cluster.step_wall_clock(2, DECADE_MS);
-    wait_for("node 2 has seen the step", PATIENCE, || {
+    wait_for("node 2 has seen the step", || {
         (count("the wall clock jumped") > 0).then_some(())
     });
     holds_for("the certificate stays", Duration::from_secs(1), || {

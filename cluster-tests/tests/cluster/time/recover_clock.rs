@@ -24,7 +24,7 @@
 //! - A leader whose clock jumps by years hands over leadership.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_for, wait_until};
 use serde_json::json;
 use std::process::{Command, Output};
@@ -123,7 +123,7 @@ fn operator_accepts_the_clock_after_long_outage() {
     for node in 1..=3 {
         refuses_sessions(&cluster, node, &old);
         facts::finding_begins(&cluster, node, "node_not_ready");
-        wait_until("the log names the command", PATIENCE, || {
+        wait_until("the log names the command", || {
             cluster
                 .log(node)
                 .contains("curfew recover clock --accept")
@@ -141,13 +141,12 @@ fn operator_accepts_the_clock_after_long_outage() {
         said(&accepted)
     );
     for node in 1..=3 {
-        wait_until(&format!("node {node} follows its wall"), PATIENCE, || {
+        wait_until(&format!("node {node} follows its wall"), || {
             clock_condition(&cluster, node).map_or(Ok(()), Err)
         });
         facts::finding_ends(&cluster, node, "node_not_ready");
         wait_until(
             &format!("node {node} can say that thirty days are over"),
-            PATIENCE,
             || match client.authenticate(node, &old, ReadLevel::Strict) {
                 ReadOutcome::NotNow(code) => Err(code),
                 seen => {
@@ -199,20 +198,16 @@ fn operator_accepts_the_clock_after_long_outage() {
 #[track_caller]
 fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) {
     let client = cluster.client("refused").without_retries();
-    wait_until(
-        &format!("node {node} does not know the time"),
-        PATIENCE,
-        || {
-            let why = cluster
-                .readyz(node)
-                .map_or_else(String::new, |answer| answer.text);
-            if why.contains("clock_unconfirmed") && why.contains("curfew recover clock --accept") {
-                Ok(())
-            } else {
-                Err(why)
-            }
-        },
-    );
+    wait_until(&format!("node {node} does not know the time"), || {
+        let why = cluster
+            .readyz(node)
+            .map_or_else(String::new, |answer| answer.text);
+        if why.contains("clock_unconfirmed") && why.contains("curfew recover clock --accept") {
+            Ok(())
+        } else {
+            Err(why)
+        }
+    });
     assert_eq!(cluster.readyz(node).map(|answer| answer.status), Some(503));
     assert!(matches!(
         client.authenticate(node, session, ReadLevel::Local),
@@ -259,7 +254,7 @@ fn third_clock_decides_after_an_outage() {
     }
     let data_dir = cluster.data_dir(1).to_str().expect("the path is text");
     cluster.run_command(&["api-keys", "reset-root", "--data-dir", data_dir]);
-    wait_for("a repair is stored meanwhile", PATIENCE, || {
+    wait_for("a repair is stored meanwhile", || {
         (cluster.log(1).contains("the root API key was reset")).then_some(())
     });
     let file = cluster.data_dir(1).join("root.key");
@@ -358,7 +353,7 @@ fn cluster_time_is_set_back_ten_years() {
 
     // The clock of node 1 is right now, those of the others are still wrong.
     cluster.step_wall_clock(1, 0);
-    wait_until("what helps is named", PATIENCE, || {
+    wait_until("what helps is named", || {
         match clock_condition(&cluster, 1) {
             Some(why)
                 if why.contains("`curfew recover clock --data-dir")
@@ -375,19 +370,15 @@ fn cluster_time_is_set_back_ten_years() {
         "{}",
         said(&forwards)
     );
-    wait_until(
-        "it is refused for the clocks of the others",
-        PATIENCE,
-        || {
-            let early = recover(&cluster, 1, 0, &["--yes"]);
-            assert!(!early.status.success(), "{}", said(&early));
-            if said(&early).contains("correct the clocks of all machines first") {
-                Ok(())
-            } else {
-                Err(said(&early))
-            }
-        },
-    );
+    wait_until("it is refused for the clocks of the others", || {
+        let early = recover(&cluster, 1, 0, &["--yes"]);
+        assert!(!early.status.success(), "{}", said(&early));
+        if said(&early).contains("correct the clocks of all machines first") {
+            Ok(())
+        } else {
+            Err(said(&early))
+        }
+    });
     assert!(
         client
             .authenticate(1, &sessions[0], ReadLevel::Strict)
@@ -403,7 +394,7 @@ fn cluster_time_is_set_back_ten_years() {
 
     cluster.step_wall_clock(2, 0);
     cluster.step_wall_clock(3, 0);
-    let repaired = wait_until("the repair", PATIENCE, || {
+    let repaired = wait_until("the repair", || {
         let output = recover(&cluster, 1, 0, &["--yes"]);
         if output.status.success() {
             Ok(output)
@@ -416,13 +407,13 @@ fn cluster_time_is_set_back_ten_years() {
         "{}",
         said(&repaired)
     );
-    follower.wait("resync", PATIENCE, |told| {
+    follower.wait("resync", |told| {
         told.iter().any(|it| it.event == "resync").then_some(())
     });
 
     let checked = |young: &StartedSession| {
         for node in 1..=3 {
-            wait_until(&format!("node {node} has the right time"), PATIENCE, || {
+            wait_until(&format!("node {node} has the right time"), || {
                 clock_condition(&cluster, node).map_or(Ok(()), Err)
             });
             for old in &sessions {
@@ -485,7 +476,7 @@ fn repair_requested_while_down_is_done() {
         cluster.start_all();
         cluster.all_fresh();
         if nodes > 1 {
-            wait_until("time is right", PATIENCE, || {
+            wait_until("time is right", || {
                 clock_condition(&cluster, 1).map_or(Ok(()), Err)
             });
         }
@@ -512,7 +503,7 @@ fn running_node_gives_up_a_repair() {
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.step_wall_clock(1, 0);
     cluster.start(1);
-    wait_for("the node runs alone", PATIENCE, || cluster.status(1));
+    wait_for("the node runs alone", || cluster.status(1));
     let refused = recover(&cluster, 1, 0, &["--yes"]);
     assert!(
         !refused.status.success() && said(&refused).contains("The node does not try again"),
@@ -576,7 +567,7 @@ fn all_right_under(cluster: &TestCluster, leader: u64, session: &StartedSession)
         }
     };
     looked("before");
-    wait_until(&format!("node {leader} leads"), PATIENCE, || {
+    wait_until(&format!("node {leader} leads"), || {
         if cluster.leader() == Some(leader) {
             return Ok(());
         }
@@ -598,7 +589,7 @@ fn single_node_follows_only_an_accepted_step() {
     let client = cluster.client("alone");
     let session = client.start_surely(1, "ada");
     cluster.step_wall_clock(1, DECADE_MS);
-    wait_until("the step is seen", PATIENCE, || {
+    wait_until("the step is seen", || {
         clock_condition(&cluster, 1)
             .map(|_| ())
             .ok_or_else(|| "the wall is followed".to_owned())
@@ -610,12 +601,12 @@ fn single_node_follows_only_an_accepted_step() {
     );
     assert_eq!(year_of_a_start(&cluster, 1), year_at(0));
     cluster.step_wall_clock(1, 0);
-    wait_until("the wall is followed again", PATIENCE, || {
+    wait_until("the wall is followed again", || {
         clock_condition(&cluster, 1).map_or(Ok(()), Err)
     });
 
     cluster.step_wall_clock(1, 3_600_000);
-    wait_until("the step is seen", PATIENCE, || {
+    wait_until("the step is seen", || {
         clock_condition(&cluster, 1)
             .map(|_| ())
             .ok_or_else(|| "the wall is followed".to_owned())
@@ -626,7 +617,7 @@ fn single_node_follows_only_an_accepted_step() {
     });
     let accepted = recover(&cluster, 1, 3_600_000, &["--accept"]);
     assert!(accepted.status.success(), "{}", said(&accepted));
-    wait_until("the node follows the accepted clock", PATIENCE, || {
+    wait_until("the node follows the accepted clock", || {
         clock_condition(&cluster, 1).map_or(Ok(()), Err)
     });
     assert!(
@@ -682,7 +673,7 @@ fn leader_hands_over_when_its_clock_jumps() {
     let session = client.start_surely(1, "ada");
     let leader = cluster.wait_leader();
     cluster.step_wall_clock(leader, DECADE_MS);
-    wait_until("another leads", PATIENCE, || match cluster.leader() {
+    wait_until("another leads", || match cluster.leader() {
         Some(now) if now != leader => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -701,7 +692,7 @@ fn leader_hands_over_when_its_clock_jumps() {
         assert_eq!(year_of_a_start(&cluster, node), year_at(0));
     }
     cluster.step_wall_clock(leader, 0);
-    wait_until("its wall is followed again", PATIENCE, || {
+    wait_until("its wall is followed again", || {
         clock_condition(&cluster, leader).map_or(Ok(()), Err)
     });
     facts::happy_end(&cluster);

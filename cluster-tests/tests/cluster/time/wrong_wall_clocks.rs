@@ -23,7 +23,7 @@
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load::tries::{self, SharedSessions};
@@ -95,7 +95,7 @@ fn forgotten_revocation_never_reopens_a_session() {
                 .max()
                 .expect("some were revoked");
             for verifier in all {
-                wait_until(&format!("{} remembers", verifier.name()), PATIENCE, || {
+                wait_until(&format!("{} remembers", verifier.name()), || {
                     let remembered = verifier.status().revocations;
                     if remembered == revoked.len() {
                         Ok(())
@@ -105,18 +105,14 @@ fn forgotten_revocation_never_reopens_a_session() {
                 });
             }
             for verifier in all {
-                wait_until(
-                    &format!("{} has forgotten", verifier.name()),
-                    PATIENCE,
-                    || {
-                        let remembered = verifier.status().revocations;
-                        if remembered == 0 {
-                            Ok(())
-                        } else {
-                            Err(format!("it has {remembered}"))
-                        }
-                    },
-                );
+                wait_until(&format!("{} has forgotten", verifier.name()), || {
+                    let remembered = verifier.status().revocations;
+                    if remembered == 0 {
+                        Ok(())
+                    } else {
+                        Err(format!("it has {remembered}"))
+                    }
+                });
                 // The verifier may forget a revocation only when no JWT can need it.
                 assert!(
                     cluster_tests::clock::now_us() > t1 + LIFE_US,
@@ -161,7 +157,7 @@ fn slow_first_leader_waits_for_other_clocks() {
         .into_iter()
         .for_each(|node| cluster.set_link(node, 1, LinkState::Cut));
     cluster.start_all();
-    wait_until("node 1 leads", PATIENCE, || {
+    wait_until("node 1 leads", || {
         if cluster.log(1).contains("leader=1") {
             Ok(())
         } else {
@@ -188,7 +184,7 @@ fn slow_first_leader_waits_for_other_clocks() {
         .start_with(1, "ada", json!({"ttl_seconds": 60}))
         .done("a start with a short life");
     (1..=3).for_each(|node| accepted(&right, &client.start_surely(node, "ada")));
-    wait_until("node 1 hands on", PATIENCE, || match cluster.leader() {
+    wait_until("node 1 hands on", || match cluster.leader() {
         Some(2 | 3) => Ok(()),
         other => Err(format!("{other:?} leads")),
     });
@@ -235,7 +231,7 @@ fn not_after_its_life(lines: &[HistoryLine], session: &StartedSession) {
 #[track_caller]
 fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
     let what = format!("{} accepts what is good", verifier.name());
-    wait_until(&what, PATIENCE, || {
+    wait_until(&what, || {
         verifier
             .try_it(session)
             .map_err(|refused| format!("{refused:?}: {:?}", verifier.status()))
@@ -244,12 +240,10 @@ fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
 
 #[track_caller]
 fn refused(verifier: &ProxiedVerifier<'_>, session: &StartedSession, why: &Refused) {
-    wait_until(
-        &format!("{} refuses", verifier.name()),
-        PATIENCE,
-        || match verifier.try_it(session) {
+    wait_until(&format!("{} refuses", verifier.name()), || {
+        match verifier.try_it(session) {
             Err(refused) if refused == *why => Ok(()),
             other => Err(format!("{other:?}: {:?}", verifier.status())),
-        },
-    );
+        }
+    });
 }

@@ -8,7 +8,7 @@
 //! 4. In another cluster, the peer port of node 3 is closed for a while.
 
 use cluster_tests::binary::{self, without_settings};
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::said_by;
 use cluster_tests::proxy::LinkState;
@@ -49,7 +49,7 @@ fn operator(cluster: &TestCluster, node: u64) -> Environment {
 /// Waits until a command ends with this code, and has these warnings and failures. Returns its JSON.
 #[track_caller]
 fn finds(args: &[&str], environment: &Environment, code: i32, expected: &[&str]) -> Value {
-    wait_until(&format!("{args:?} finds {expected:?}"), PATIENCE, || {
+    wait_until(&format!("{args:?} finds {expected:?}"), || {
         let output = curfew(&[args, &["--json"]].concat(), environment);
         let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| said_by(&output))?;
         let findings = report["findings"].as_array().expect("findings").iter();
@@ -83,7 +83,7 @@ fn one_node_reports_on_all() {
     cluster.start_all();
     cluster.all_fresh();
     let client = cluster.client("story");
-    let key = wait_until("the application is added", PATIENCE, || {
+    let key = wait_until("the application is added", || {
         let body = json!({"name": "shop"});
         let answer = client.ask_admin(1, "POST", "/admin/v1/applications", Some(&body));
         let answer = answer.map_err(|error| error.to_string())?;
@@ -119,7 +119,7 @@ fn one_node_reports_on_all() {
         assert_eq!(report.matches("address_works").count(), 9, "{report}");
     }
     // The cluster notes the first use of a key, and other entries may still be on their way.
-    wait_until("a check leaves the log as it is", PATIENCE, || {
+    wait_until("a check leaves the log as it is", || {
         let logged = || cluster.metric(1, "curfew_raft_last_log_index");
         let before = logged();
         finds(DOCTOR, &all, 0, &[]);
@@ -176,7 +176,7 @@ fn one_node_reports_on_all() {
     };
     assert!(matches!(stranger(), Err(ureq::Error::StatusCode(401))));
     dead.iter().for_each(|id| cluster.kill(*id));
-    let said = wait_until("the node has no leader", PATIENCE, || {
+    let said = wait_until("the node has no leader", || {
         let output = curfew(STATUS, &operator(&cluster, left));
         let said = said_by(&output)
             .split_whitespace()
@@ -224,7 +224,7 @@ fn closed_port_is_found_until_it_opens() {
             .behind_relays(),
     );
     let closed = cluster.a_follower();
-    wait_until("the cluster has recorded the address", PATIENCE, || {
+    wait_until("the cluster has recorded the address", || {
         let log = cluster.log(closed);
         log.contains("the cluster reaches this node at its address")
             .then_some(())
@@ -233,7 +233,7 @@ fn closed_port_is_found_until_it_opens() {
     cluster.kill(closed);
     cluster.set_relay(closed, LinkState::Reset);
     cluster.start(closed);
-    wait_until("the node says that it is not reached", PATIENCE, || {
+    wait_until("the node says that it is not reached", || {
         let said = said_by(&curfew(DOCTOR, &beside(&cluster, closed)));
         (said.contains("is not reached at its address") && said.contains("node_not_reached"))
             .then_some(())

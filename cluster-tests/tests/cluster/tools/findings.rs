@@ -1,7 +1,7 @@
 //! Each finding about the members begins and ends with its cause. `doctor.rs` has the other ones, and how
 //! the commands show them.
 
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{finding_begins, finding_ends, has_finding, wait_for};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::{binary, clock};
@@ -17,7 +17,7 @@ const EARLIER: u64 = 20;
 fn restart(cluster: &TestCluster, node: u64) {
     cluster.kill(node);
     cluster.start(node);
-    wait_for("the node is ready", PATIENCE, || {
+    wait_for("the node is ready", || {
         cluster.readyz(node).filter(|it| it.status == 200)
     });
 }
@@ -81,7 +81,7 @@ fn few_voters_ends_with_the_third_voter() {
         crate::add_member(&cluster, 1, spare);
         finding_begins(&cluster, 1, "few_voters");
         let path = format!("/admin/v1/cluster/members/{spare}/promote");
-        wait_for("the node votes", PATIENCE, || {
+        wait_for("the node votes", || {
             cluster
                 .client("story")
                 .admin(1, "POST", &path, Some(&json!({})))

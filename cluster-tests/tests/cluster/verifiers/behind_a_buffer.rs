@@ -18,7 +18,7 @@ use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::history::{HistoryLine, Operation, OperationOutcome};
 use cluster_tests::load::tries::{self, SharedSessions};
@@ -133,7 +133,7 @@ fn stale_in_time(lines: &[HistoryLine], verifier: &str, from: u64, until: u64) {
 
 #[track_caller]
 fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
-    wait_until("the verifier accepts what is good", PATIENCE, || {
+    wait_until("the verifier accepts what is good", || {
         verifier
             .try_it(session)
             .map_err(|refused| format!("{refused:?}: {:?}", verifier.status()))
@@ -142,12 +142,10 @@ fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
 
 #[track_caller]
 fn refused(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
-    wait_until(
-        "the verifier refuses what was revoked",
-        PATIENCE,
-        || match verifier.try_it(session) {
+    wait_until("the verifier refuses what was revoked", || {
+        match verifier.try_it(session) {
             Err(Refused::Revoked) => Ok(()),
             other => Err(format!("{other:?}: {:?}", verifier.status())),
-        },
-    );
+        }
+    });
 }

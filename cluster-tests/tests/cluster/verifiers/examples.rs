@@ -14,11 +14,12 @@
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::service::ServiceProcess;
 use std::net::TcpStream;
+use test_support::DEADLINE;
 use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
 
@@ -67,7 +68,7 @@ impl Services {
 
     #[track_caller]
     fn all_say(&self, jwt: &str, verdict: &str) -> [HttpAnswer; 2] {
-        wait_until(&format!("all services say {verdict}"), PATIENCE, || {
+        wait_until(&format!("all services say {verdict}"), || {
             let replies = self.ask("/me", jwt);
             if replies.iter().all(|reply| reply.verdict() == verdict) {
                 Ok(replies)
@@ -161,7 +162,7 @@ fn accepted(services: &Services, session: &StartedSession) {
 /// Asks until both services refuse. Fails if one accepts a request that began later than the bound.
 #[track_caller]
 fn refused(services: &Services, session: &StartedSession, acknowledged: u64) {
-    let replies = wait_until("all services refuse", PATIENCE, || {
+    let replies = wait_until("all services refuse", || {
         let asked = now_us();
         let replies = services.ask("/me", &session.jwt);
         let late = asked > acknowledged + MAX_STALENESS_MS * 1000;
@@ -198,7 +199,7 @@ fn refused(services: &Services, session: &StartedSession, acknowledged: u64) {
 /// Opens a WebSocket with the JWT, and waits for its first echo.
 #[track_caller]
 fn opened(service: &ServiceProcess, jwt: &str) -> WebSocket<TcpStream> {
-    wait_until("a WebSocket is opened", PATIENCE, || {
+    wait_until("a WebSocket is opened", || {
         let mut request = format!("ws://{}/ws", service.address())
             .into_client_request()
             .expect("a request");
@@ -207,7 +208,7 @@ fn opened(service: &ServiceProcess, jwt: &str) -> WebSocket<TcpStream> {
             format!("Bearer {jwt}").parse().expect("a header"),
         );
         let stream = TcpStream::connect(service.address()).map_err(|error| error.to_string())?;
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
         let (mut socket, _) =
             tungstenite::client(request, stream).map_err(|error| error.to_string())?;
         socket

@@ -14,7 +14,7 @@
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::service::ServiceProcess;
@@ -72,7 +72,7 @@ fn a_sidecar_judges_within_the_bound() {
     let cluster = TestCluster::formed("sidecar", 3);
     let client = cluster.client("story");
     let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
-    sidecar.wait("200", PATIENCE, |it| it.get("/readyz", &[]));
+    sidecar.wait("200", |it| it.get("/readyz", &[]));
 
     let session = client.start_surely(1, "ada/\u{e4}");
     accepted(&sidecar, &session);
@@ -80,7 +80,7 @@ fn a_sidecar_judges_within_the_bound() {
     refused(&sidecar, &session, revoked.t1);
 
     let other = client.start_surely(1, "eve");
-    sidecar.wait("200", PATIENCE, |it| verify(it, &other.jwt));
+    sidecar.wait("200", |it| verify(it, &other.jwt));
     let followed = followed(&cluster, &sidecar);
     cluster.kill(followed);
     let alive = cluster.running()[0];
@@ -90,9 +90,9 @@ fn a_sidecar_judges_within_the_bound() {
     cluster.all_fresh();
 
     let last = client.start_surely(1, "joe");
-    sidecar.wait("200", PATIENCE, |it| verify(it, &last.jwt));
+    sidecar.wait("200", |it| verify(it, &last.jwt));
     (1..=3).for_each(|node| cluster.kill(node));
-    let stale = sidecar.wait("503 verifier_stale", PATIENCE, |it| verify(it, &last.jwt));
+    let stale = sidecar.wait("503 verifier_stale", |it| verify(it, &last.jwt));
     assert!(stale.header("retry-after").is_some(), "{stale:?}");
     let stale = forward(&sidecar, &last.jwt);
     assert_eq!(
@@ -108,19 +108,17 @@ fn a_sidecar_judges_within_the_bound() {
         (503, 200)
     );
     cluster.start_all();
-    sidecar.wait("200", PATIENCE, |it| it.get("/readyz", &[]));
-    sidecar.wait("200", PATIENCE, |it| verify(it, &last.jwt));
+    sidecar.wait("200", |it| it.get("/readyz", &[]));
+    sidecar.wait("200", |it| verify(it, &last.jwt));
 
-    let ended = sidecar.terminate(PATIENCE);
+    let ended = sidecar.terminate();
     assert_eq!(ended.code(), Some(0), "{}", sidecar.log());
     facts::happy_end(&cluster);
 }
 
 #[track_caller]
 fn accepted(sidecar: &ServiceProcess, session: &StartedSession) {
-    let said = sidecar
-        .wait("200", PATIENCE, |it| verify(it, &session.jwt))
-        .body;
+    let said = sidecar.wait("200", |it| verify(it, &session.jwt)).body;
     assert_eq!(
         (&said["active"], &said["session_id"], &said["user_id"]),
         (&json!(true), &json!(session.session), &json!("ada/\u{e4}"))
@@ -153,7 +151,7 @@ fn accepted(sidecar: &ServiceProcess, session: &StartedSession) {
 /// than the bound.
 #[track_caller]
 fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64) {
-    wait_until("the sidecar refuses", PATIENCE, || {
+    wait_until("the sidecar refuses", || {
         let asked = now_us();
         let (verified, forwarded) = (
             verify(sidecar, &session.jwt),

@@ -14,7 +14,7 @@
 use cluster_tests::client::{RecordingClient, StartedSession, index_of};
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_for, wait_until};
 use cluster_tests::verifier::kid_of;
 use curfew_verifier::{Fact, Reason, Refused, Verifier};
@@ -55,13 +55,13 @@ fn verifier_library_survives_killed_nodes() {
     );
     let ObservedVerifier { verifier, said } = service;
     drop(verifier);
-    wait_for("the follower to end", PATIENCE, || {
+    wait_for("the follower to end", || {
         said.lock()
             .expect(UNBROKEN)
             .contains(&Fact::Stopped)
             .then_some(())
     });
-    wait_for("no subscriber to be left", PATIENCE, || {
+    wait_for("no subscriber to be left", || {
         (1..=3)
             .all(|node| cluster.metric(node, "curfew_feed_subscribers") == 0.0)
             .then_some(())
@@ -90,7 +90,7 @@ impl ObservedVerifier {
 
     #[track_caller]
     fn ready(&self) {
-        wait_until("the verifier is fresh and has keys", PATIENCE, || {
+        wait_until("the verifier is fresh and has keys", || {
             let status = self.verifier.status();
             if status.fresh && status.keys > 0 {
                 Ok(())
@@ -102,7 +102,7 @@ impl ObservedVerifier {
 
     #[track_caller]
     fn accepts(&self, session: &StartedSession) {
-        let verdict = wait_for("the verifier is fresh", PATIENCE, || {
+        let verdict = wait_for("the verifier is fresh", || {
             let verdict = self.verifier.verify(&session.jwt);
             (!matches!(verdict, Err(Refused::Stale { .. }))).then_some(verdict)
         });
@@ -173,7 +173,7 @@ fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
     );
     let revoked = client.revoke_surely(2, &sessions[0]);
     service.comes_to_refuse(&sessions[0], revoked.t1, &Refused::Revoked);
-    let ended = wait_for("the watch to end", PATIENCE, || watch.has_ended());
+    let ended = wait_for("the watch to end", || watch.has_ended());
     assert_eq!(ended.reason, Reason::Session);
     assert_eq!(others.has_ended(), None);
     assert_eq!(
@@ -186,18 +186,15 @@ fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
         "who watches too late is told at once"
     );
     service.accepts(&sessions[1]);
-    wait_until(
-        "the revocation is acknowledged to the node",
-        PATIENCE,
-        || {
-            let acked = |fact: &Fact| matches!(fact, Fact::Acknowledged { index } if *index >= revoked.index);
-            if service.said().iter().any(acked) {
-                Ok(())
-            } else {
-                Err(format!("{:?}", service.said()))
-            }
-        },
-    );
+    wait_until("the revocation is acknowledged to the node", || {
+        let acked =
+            |fact: &Fact| matches!(fact, Fact::Acknowledged { index } if *index >= revoked.index);
+        if service.said().iter().any(acked) {
+            Ok(())
+        } else {
+            Err(format!("{:?}", service.said()))
+        }
+    });
 }
 
 fn wide(service: &ObservedVerifier, client: &RecordingClient) {
@@ -265,7 +262,7 @@ fn url(cluster: &TestCluster, node: u64) -> String {
 /// The node that the verifier follows.
 #[track_caller]
 fn followed(service: &ObservedVerifier, cluster: &TestCluster) -> u64 {
-    wait_for("the verifier to follow a node", PATIENCE, || {
+    wait_for("the verifier to follow a node", || {
         let node = service.verifier.status().node?;
         (1..=3).find(|id| url(cluster, *id) == *node)
     })
@@ -304,7 +301,7 @@ fn keys(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingCli
     });
     service.accepts(&old);
     let third = client.start_surely(1, "third");
-    wait_until("a JWT of the third key is accepted", PATIENCE, || {
+    wait_until("a JWT of the third key is accepted", || {
         service
             .verifier
             .verify(&third.jwt)

@@ -2,7 +2,7 @@
 
 use crate::faults::Silence;
 use cluster_tests::clock;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use serde_json::json;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl Fault {
     /// The caller drops the result before [`Self::end`].
     pub(super) fn begin(self, cluster: &TestCluster, node: u64) -> Option<[Silence; 2]> {
         match self {
-            Self::Restart => assert!(cluster.terminate(node, PATIENCE).success()),
+            Self::Restart => assert!(cluster.terminate(node).success()),
             Self::Kill | Self::Gone => {
                 cluster.pause(node);
                 clock::park(LAST_MOMENT);
@@ -67,7 +67,7 @@ impl Role {
             "/admin/v1/cluster/leader/transfer",
             json!({"node_id": leader}),
         );
-        wait_until(&format!("node {leader} leads"), PATIENCE, || {
+        wait_until(&format!("node {leader} leads"), || {
             if cluster.all_fresh() == leader {
                 return Ok(());
             }

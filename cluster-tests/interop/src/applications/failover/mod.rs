@@ -10,7 +10,7 @@ use super::server::ApplicationStart;
 use super::{Application, Route};
 use crate::{ExampleResult, Running, api_key, installed};
 use cluster_tests::clock;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use fault::{Fault, Role};
 use std::net::{SocketAddr, TcpStream};
@@ -192,7 +192,7 @@ fn start_haproxy(cluster: &TestCluster) -> Result<(Running, SocketAddr), Example
         .env("CURFEW_API_KEY", key)
         .stdout(Stdio::null());
     let running = Running::start(&mut command)?;
-    wait_until("HAProxy listens", PATIENCE, || {
+    wait_until("HAProxy listens", || {
         TcpStream::connect(listen).map_err(|error| error.to_string())
     });
     Ok((running, listen))

@@ -1,7 +1,6 @@
 //! Each way in which a logout can get lost has a finding, and that ends with its cause.
 
 use super::{Login, SHOP, Shop, WAITING, new_user, settled, text};
-use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::mock::MockProvider;
 use cluster_tests::stored::{login_value, new_key};
@@ -152,7 +151,7 @@ fn operator_gets_a_webhook_past_its_refusals() {
         "crm",
         shown.split_whitespace().last().expect("an id"),
     ]);
-    facts::wait_for("the leader sends the next message", PATIENCE, || {
+    facts::wait_for("the leader sends the next message", || {
         let last = crm.receiver.messages().pop()?;
         last.body.contains("events.dropped").then_some(())
     });
@@ -174,7 +173,7 @@ impl Shop {
     #[track_caller]
     fn wait_for_verdict(&self, names: &[&str]) {
         let client = self.cluster.client("operator");
-        wait_until(&format!("the verdict is {names:?}"), PATIENCE, || {
+        wait_until(&format!("the verdict is {names:?}"), || {
             let status = settled(200, || {
                 client.ask_admin(1, "GET", "/admin/v1/cluster", None)
             });
