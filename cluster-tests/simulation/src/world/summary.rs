@@ -34,7 +34,11 @@ impl Summary {
         }
         let mut trace = DefaultHasher::new();
         let packets = network::with(|network| network.trace());
-        (packets, &history.calls, &history.streams).hash(&mut trace);
+        (packets, &history.calls).hash(&mut trace);
+        // An event's data can contain random values that the seed does not determine.
+        for event in history.streams.iter().flatten() {
+            (event.position, event.revocation.is_some(), &event.origin).hash(&mut trace);
+        }
         Self {
             seeds: 1,
             simulated_ms: network::now_ms(),
