@@ -10,7 +10,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load;
-use std::time::Duration;
 
 const WRITES: usize = 60;
 

@@ -21,7 +21,7 @@ mod time;
 mod tools;
 mod verifiers;
 
-use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession, WriteOutcome};
+use cluster_tests::client::WriteOutcome;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::wait_until;
 use serde_json::{Value, json};

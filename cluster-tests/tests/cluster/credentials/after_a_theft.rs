@@ -23,7 +23,6 @@ use curfew_verifier::{Refused, Verifier};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 const OLD: &str = FIRST_SECRET;
 const NEW: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";

@@ -17,11 +17,9 @@
 //! 6. No log and no disk contains any of these secrets (as after every test).
 
 use cluster_tests::client::{ReadLevel, RecordingClient, WriteOutcome};
-use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 struct IssuedApiKey {
     id: String,

@@ -19,7 +19,6 @@ use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::verifier::{JwksVerifier, kid_of};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 #[test]
 fn withdrawal_refuses_the_jwts_of_one_key() {

@@ -15,7 +15,6 @@ use cluster_tests::facts::{self, wait_for};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 #[test]
 fn damaged_or_foreign_directory_stops_the_node() {

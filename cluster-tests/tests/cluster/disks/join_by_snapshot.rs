@@ -13,7 +13,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
-use std::time::Duration;
 use test_support::DEADLINE;
 
 #[test]

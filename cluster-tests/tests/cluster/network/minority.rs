@@ -11,7 +11,6 @@
 use cluster_tests::client::{ReadLevel, ReadOutcome, WriteOutcome};
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
-use std::time::Duration;
 
 #[test]
 fn minority_goes_stale_and_recovers() {

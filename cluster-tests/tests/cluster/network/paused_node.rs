@@ -7,7 +7,7 @@
 //! 3. The node is resumed. Until it is fresh, every response is `session_revoked` or 503, never an
 //!    accept.
 
-use cluster_tests::client::{ReadLevel, ReadOutcome};
+use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, holds_for};

@@ -11,7 +11,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisClient;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 const SESSIONS: u64 = 4_000;
 

@@ -13,7 +13,6 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use serde_json::json;
 use std::thread;
-use std::time::Duration;
 
 /// Logins of each of the two kinds.
 const LOGINS: u64 = 25;

@@ -10,7 +10,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use std::io;
-use std::time::Duration;
 
 const KEY: &str = "sess:reloading-browser-0001";
 /// Pages before and after the loss of the leader.

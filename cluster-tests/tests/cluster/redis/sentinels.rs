@@ -9,7 +9,6 @@
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
-use std::time::Duration;
 
 const ADDRESS: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
 const QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];

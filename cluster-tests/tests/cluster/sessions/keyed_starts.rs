@@ -17,7 +17,6 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 const CLIENTS: u64 = 6;
 const STARTS_PER_CLIENT: u64 = 40;

@@ -1,13 +1,12 @@
 //! Each finding about the members begins and ends with its cause. `doctor.rs` has the other ones, and how
 //! the commands show them.
 
+use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{finding_begins, finding_ends, has_finding, wait_for};
+use cluster_tests::facts::{finding_begins, finding_ends, wait_for};
 use cluster_tests::proxy::LinkState;
-use cluster_tests::{binary, clock};
-use serde_json::{Value, json};
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use serde_json::json;
+use std::fs::{self};
 use std::process::Command;
 
 const HOUR_MS: i64 = 3_600_000;

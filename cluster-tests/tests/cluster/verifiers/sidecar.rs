@@ -19,7 +19,6 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::service::ServiceProcess;
 use serde_json::json;
-use std::time::Duration;
 
 pub(crate) fn sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
     let nodes = nodes.iter().flat_map(|node| {
