@@ -119,7 +119,8 @@ fn joined_node_inherits_and_keeps_redis() {
         .strip_prefix("redis://:")
         .and_then(|rest| rest.split_once('@'))
         .expect("a URL with a password");
-    RedisClient::log_in(address.parse().expect("an address"), password);
+    let mut redis = RedisClient::open(address.parse().expect("an address"));
+    assert_eq!(redis.call(&["AUTH", password]), "+OK\r\n");
     let [shown, _] = ask("applications show shop");
     assert!(
         shown.ends_with(&lines.replace(password, "YOUR_API_KEY")),

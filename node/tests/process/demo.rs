@@ -11,15 +11,21 @@ use test_support::{Process, clean_command, wait_until};
 /// A browser window, with its own cookies.
 struct Window {
     address: SocketAddr,
+    /// The demo serves each device under its own host name.
+    host: String,
     cookies: String,
 }
 
 impl Window {
     fn new(url: &str) -> Self {
-        let port = url.trim_end_matches('/').rsplit(':').next();
-        let port = port.and_then(|port| port.parse().ok()).expect("a port");
+        let host = url.trim_start_matches("http://").trim_end_matches('/');
+        let port = host
+            .split_once(':')
+            .and_then(|(_, port)| port.parse().ok())
+            .expect("a port");
         Self {
             address: SocketAddr::from(([127, 0, 0, 1], port)),
+            host: host.to_owned(),
             cookies: String::new(),
         }
     }
@@ -27,7 +33,8 @@ impl Window {
     /// Repeats the request after a 503, which the demo returns while its nodes elect a leader.
     fn send(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         let headers = [
-            ("Cookie", self.cookies.as_str()),
+            ("Host", self.host.as_str()),
+            ("Cookie", &self.cookies),
             ("Content-Type", "application/json"),
         ];
         wait_until("the demo is available", || {
@@ -128,7 +135,7 @@ fn logout_everywhere_reaches_the_other_window() {
     assert_eq!(laptop.post("/nodes/2/kill", &json!({})).status, 204);
     let mut socket = test_support::connect(phone.address).expect("the demo listens");
     let headers = [
-        ("Host", &*phone.address.to_string()),
+        ("Host", phone.host.as_str()),
         ("Connection", "close"),
         ("Cookie", &phone.cookies),
     ];
