@@ -369,9 +369,12 @@ fn idle_tls_connections_give_way() {
     let mut first = connect(&home, node.api);
     // The node must close idle connections. Otherwise it has no file left for the last one.
     let _idle: Vec<_> = (0..FILES).map(|_| connect(&home, node.api)).collect();
+    // On a slow machine, the first connection times out before the node needs its file.
+    let mut received = String::new();
+    let _ = first.read_to_string(&mut received);
     assert!(
-        !matches!(first.read(&mut [0]), Ok(1..)),
-        "an idle connection was answered"
+        received.is_empty() || received.starts_with("HTTP/1.1 408"),
+        "an idle connection was answered: {received}"
     );
     HttpConnection::new(connect(&home, node.api))
         .get("/readyz")
