@@ -11,12 +11,11 @@ use crate::node::{ApiClient, TestFolders, curfew, run_curfew, text};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
-use test_support::{Process, ServeProcess, wait_until};
+use test_support::{Process, ServeProcess, concurrently, wait_until};
 
 /// How many users lose a session one by one, and how many by a revocation of the user.
 const SINGLE: usize = 900;
 const USERS: usize = 50;
-const STARTERS: usize = 8;
 
 /// A session: its id and its token.
 struct KeptSession {
@@ -34,27 +33,6 @@ impl KeptSession {
             token: started.text_of("/session_token"),
         }
     }
-}
-
-/// Does the same for each number, several at a time.
-fn each<T: Send>(count: usize, act: impl Fn(usize) -> T + Sync) -> Vec<T> {
-    let act = &act;
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..STARTERS)
-            .map(|first| {
-                scope.spawn(move || {
-                    (first..count)
-                        .step_by(STARTERS)
-                        .map(act)
-                        .collect::<Vec<_>>()
-                })
-            })
-            .collect();
-        threads
-            .into_iter()
-            .flat_map(|thread| thread.join().expect("no request failed"))
-            .collect()
-    })
 }
 
 fn revoke(client: &ApiClient, what: &Value, count: u64) {
@@ -115,17 +93,17 @@ fn export_ends_what_ended_after_the_backup() {
         "session_ttl_max_seconds=86400",
         "session_ttl_seconds=86400",
     ]);
-    let single = each(SINGLE, |nth| {
+    let single = concurrently(SINGLE, |nth| {
         KeptSession::start(&root, &format!("single-{nth}"))
     });
-    let users = each(2 * USERS, |nth| {
+    let users = concurrently(2 * USERS, |nth| {
         KeptSession::start(&root, &format!("user-{}", nth % USERS))
     });
-    let of_application = each(20, |nth| KeptSession::start(&leaked, &format!("app-{nth}")));
-    let stepped_up = each(20, |nth| {
+    let of_application = concurrently(20, |nth| KeptSession::start(&leaked, &format!("app-{nth}")));
+    let stepped_up = concurrently(20, |nth| {
         KeptSession::start(&root, &format!("careful-{nth}"))
     });
-    let kept = each(20, |nth| KeptSession::start(&root, &format!("kept-{nth}")));
+    let kept = concurrently(20, |nth| KeptSession::start(&root, &format!("kept-{nth}")));
     let [excepted, other] = [(); 2].map(|()| KeptSession::start(&root, "excepted"));
     let follow = ["revocations", "export", "--out", text(&export)];
     let exporter = Process::spawn(curfew().args(follow).args(target));
@@ -134,7 +112,7 @@ fn export_ends_what_ended_after_the_backup() {
     run(&["backup", "--out", text(&backup)]);
 
     // 2
-    each(SINGLE / 2, |nth| {
+    concurrently(SINGLE / 2, |nth| {
         revoke(&root, &json!({ "session_id": single[nth].id }), 1)
     });
     // Otherwise the last line could have all revocations, and the file without it would have no gap.
@@ -143,14 +121,14 @@ fn export_ends_what_ended_after_the_backup() {
         written.filter(|it| it.contains("single-") && it.ends_with('\n'))
     });
     drop(exporter);
-    each(SINGLE - SINGLE / 2, |nth| {
+    concurrently(SINGLE - SINGLE / 2, |nth| {
         revoke(
             &root,
             &json!({ "session_token": single[SINGLE / 2 + nth].token }),
             1,
         )
     });
-    each(USERS, |nth| {
+    concurrently(USERS, |nth| {
         revoke(&root, &json!({ "user_id": format!("user-{nth}") }), 2)
     });
     revoke(&root, &json!({ "application": "leaked" }), 20);
@@ -161,7 +139,7 @@ fn export_ends_what_ended_after_the_backup() {
     );
     run(&["api-keys", "revoke", "leaked"]);
     run(&["api-keys", "rotate", "rotated"]);
-    let steps = each(20, |nth| {
+    let steps = concurrently(20, |nth| {
         root.patch(
             &format!("/v1/sessions/{}", stepped_up[nth].id),
             &json!({ "add_factor": { "method": "otp" } }),
@@ -258,14 +236,11 @@ fn export_ends_what_ended_after_the_backup() {
         .chain(&of_application)
         .chain(&stepped_up)
         .chain([&other]);
-    for session in ended {
-        assert_eq!(
-            root.accepts(&session.token),
-            [false; 3],
-            "{} has ended",
-            session.id
-        );
-    }
+    let ended: Vec<_> = ended.collect();
+    concurrently(ended.len(), |nth| {
+        let KeptSession { id, token } = ended[nth];
+        assert_eq!(root.accepts(token), [false; 3], "{id} has ended");
+    });
     for session in kept.iter().chain([&excepted]) {
         assert_eq!(
             root.accepts(&session.token),

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use curfew_model::domain::OTHER_USER;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
+use test_support::concurrently;
 use test_support::http::HttpResponse;
 
 fn node() -> HttpNode {
@@ -157,7 +158,7 @@ fn names_that_mislead_are_refused() {
 fn user_with_many_sessions_stays_hidden_too() {
     let node = start_with("applications-many", |_| {}).0;
     let [shop, forum] = ["shop", "forum"].map(|name| App::add(node, &json!({"name": name})));
-    let sessions: Vec<_> = (0..260).map(|_| shop.start("bot")).collect();
+    let sessions = concurrently(260, |_| shop.start("bot"));
     let own = forum.start("bot");
     let listed = forum
         .get("/v1/users/bot/sessions?limit=1")

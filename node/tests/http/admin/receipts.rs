@@ -6,7 +6,7 @@ use crate::node::{HttpNode, KEY, start_with_default_timers};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use test_support::http::HttpResponse;
-use test_support::wait_until;
+use test_support::{concurrently, wait_until};
 
 /// Revokes on the `admin` listener, and waits for the confirmation.
 fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpResponse {
@@ -106,7 +106,7 @@ fn wide_revocations_have_receipts_too() {
     check(KEY, json!({"user_id": "ann"}), &start("ann"), "user", 1);
     check(&key, json!({"user_id": "ann"}), &start("ann"), "user", 1);
     // One log entry lists at most 250 sessions.
-    let many: Vec<String> = (0..251).map(|_| start("bob")).collect();
+    let many = concurrently(251, |_| start("bob"));
     check(
         &key,
         json!({"application": "blog"}),

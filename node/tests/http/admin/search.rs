@@ -2,6 +2,7 @@
 
 use crate::node::{HttpNode, node};
 use serde_json::{Value, json};
+use test_support::concurrently;
 
 const CHROME_ON_MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) \
     AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
@@ -131,7 +132,10 @@ fn address_leads_to_its_sessions() {
 fn long_lists_have_each_session_once() {
     let node = node();
     // More sessions than one slice of a list or of a scan has.
-    let mut ids: Vec<String> = (0..520).map(|_| node.start("many-1").id).collect();
+    let mut sessions = concurrently(520, |_| node.start("many-1"));
+    // Positions differ only in their log index, so the shorter one is earlier.
+    sessions.sort_by_key(|session| (session.position.len(), session.position.clone()));
+    let mut ids: Vec<String> = sessions.into_iter().map(|session| session.id).collect();
     let oldest = ids.remove(0);
     node.post("/v1/sessions/revoke", &json!({"session_id": oldest}))
         .expect(200, "");
@@ -145,7 +149,7 @@ fn long_lists_have_each_session_once() {
     );
 
     node.start("many-0");
-    (0..520).for_each(|_| drop(node.start("many-2")));
+    concurrently(520, |_| node.start("many-2"));
     let found = search(node, &json!({"text": "many-"}));
     assert_eq!(
         each(&found["users"], "active_sessions"),

@@ -4,6 +4,7 @@
 use crate::client::send;
 use crate::node::{HttpNode, NewApiKey, node};
 use serde_json::{Value, json};
+use test_support::concurrently;
 
 const SCOPES: [&str; 3] = ["sessions:read", "sessions:write", "sessions:revoke"];
 
@@ -161,7 +162,7 @@ fn one_call_ends_everything_a_key_started() {
             .text_of("/session_token")
     };
     // More sessions than one log entry can list.
-    let tokens: Vec<String> = (0..300).map(|user| start(&leaked, user)).collect();
+    let tokens = concurrently(300, |user| start(&leaked, user));
     let kept = start(&other, 0);
     node.ask("DELETE", &format!("/admin/v1/api-keys/{}", leaked.id), None)
         .expect(200, "");
