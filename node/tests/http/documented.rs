@@ -1,7 +1,7 @@
 //! Checks the OpenAPI document and docs/reference/http-api.md against the node. Every route and every
 //! error code is documented, and every example gets the response that the document shows.
 
-use crate::node::{HttpNode, KEY, node, start_in};
+use crate::node::{HttpNode, KEY, node, start_with_default_timers};
 use curfew_http::{ROUTES, RouteAccess};
 use curfew_service::error::Kind;
 use serde_json::{Value, json};
@@ -277,7 +277,7 @@ fn every_example_is_in_the_list() {
 #[test]
 fn every_example_is_answered_as_it_shows() {
     // Other tests revoke sessions too, and some examples show the first revocation.
-    let ((node, stopper), document) = (start_in("http-documented"), document());
+    let ((node, stopper), document) = (start_with_default_timers("http-documented"), document());
     let mut known: BTreeMap<&str, String> = BTreeMap::new();
     for (method, pattern) in EXAMPLES {
         if *pattern == "/v1/devices" {

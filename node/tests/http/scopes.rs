@@ -93,7 +93,9 @@ fn every_route_needs_exactly_its_own_scope() {
         } else {
             route.method.as_str()
         };
-        let (target, what) = (path(route), format!("{method} {}", route.pattern));
+        // The node would wait ten seconds for the unknown member 9, but rejects a malformed ID at once.
+        let target = path(route).replace("/9/admit", "/x/admit");
+        let what = format!("{method} {}", route.pattern);
         let refused = node.ask_as(keys.all_but(scope), method, &target, None);
         if method == "HEAD" {
             assert_eq!(refused.status, 403, "{what}");

@@ -358,8 +358,15 @@ fn generated_logs_reach_the_expected_rows_and_commands() {
         );
         let mut state = State::default();
         for entry in &log {
-            apply(&mut state, entry);
-            tags.extend(state.rows().map(|(key, _)| key[0]));
+            // `changed_rows_add_up_to_the_state` shows that these are all rows that the state ever has.
+            let changed = apply(&mut state, entry)
+                .into_iter()
+                .flat_map(|applied| applied.rows);
+            tags.extend(
+                changed
+                    .filter(|row| row.value.is_some())
+                    .map(|row| row.key[0]),
+            );
             // The record may be deleted before the log ends.
             let sessions = (1..=state.last_applied()).filter_map(|rev| state.session_by_rev(rev));
             let ended = sessions.filter(|it| has_ended_with_actor(it));
