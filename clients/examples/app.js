@@ -1,5 +1,5 @@
 // An Express application that keeps its sessions in Curfew, by the Redis protocol.
-// README.md has the steps, under "Six commands to production".
+// To run it, see "Deploy a three-node cluster" in docs/getting-started.md.
 import { readFileSync } from "node:fs";
 import { RedisStore } from "connect-redis";
 import express from "express";

@@ -1,4 +1,4 @@
-"""The README's app.js, with the packages that the README names."""
+"""The app.js from docs/getting-started.md, with the packages that the page installs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tried.site import Site
 
 class Example(Application):
     def __init__(self, site: Site) -> None:
-        commands = re.findall(r"^npm (?:install express|pkg set).*", (ROOT / "README.md").read_text(), re.MULTILINE)
+        commands = re.findall(r"^npm (?:install express|pkg set).*", (ROOT / "docs/getting-started.md").read_text(), re.MULTILINE)
         # Without a package.json, npm would install into a folder above.
         script = " && ".join(["echo {} > package.json", *commands])
         folder = install.once("readme", commands, lambda it: run(["sh", "-c", script], it))

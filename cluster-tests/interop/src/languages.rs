@@ -26,7 +26,7 @@ pub(crate) const ALL: &[(&str, ExampleRun)] = &[
     ("Java", |cluster, folder| {
         judge(java(&given(cluster, "/"), folder))
     }),
-    ("The feed", feed),
+    ("Follow the revocation feed", feed),
 ];
 
 /// Gives the cluster an issuer that ends in `end`, and starts a session.
@@ -133,7 +133,11 @@ fn java(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResu
 /// Revokes sessions until the program prints a revocation.
 fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let node = installed("node")?;
-    let program = write(folder, "feed.mjs", &code("http.md", "The feed", "js"));
+    let program = write(
+        folder,
+        "feed.mjs",
+        &code("http.md", "Follow the revocation feed", "js"),
+    );
     fetched(
         Command::new(installed("npm")?)
             .args(["install", "--silent", "eventsource"])

@@ -97,7 +97,7 @@ fn every_code_is_documented_with_its_status() {
         let (code, status) = (format!("`{}`", kind.code()), format!("{} ", kind.status()));
         assert!(
             errors
-                .split("\n- ")
+                .split("\n| ")
                 .any(|item| item.starts_with(&status) && item.contains(&code)),
             "{kind:?} is not documented"
         );

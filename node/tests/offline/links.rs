@@ -30,13 +30,14 @@ fn exists(file: &Path, anchor: Option<&str>) -> bool {
     file.exists() && anchor.is_none_or(|anchor| has_heading(file, anchor))
 }
 
-/// Whether a Markdown page has a heading with this anchor.
+/// Whether a Markdown page has this anchor. Renamed headings keep their old anchor as an HTML tag.
 pub(crate) fn has_heading(page: &Path, anchor: &str) -> bool {
     let text = std::fs::read_to_string(page).expect("the page is there");
     let mut is_code = false;
     text.lines().map(str::trim_start).any(|line| {
         is_code ^= line.starts_with("```");
-        !is_code && line.starts_with('#') && anchor_of(line) == anchor
+        let is_heading = line.starts_with('#') && anchor_of(line) == anchor;
+        !is_code && (is_heading || line == format!("<a id=\"{anchor}\"></a>"))
     })
 }
 

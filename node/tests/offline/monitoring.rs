@@ -222,8 +222,8 @@ fn every_finding_is_documented_with_its_level() {
     let page = read("docs/reference/findings.md");
     let documented: Vec<_> = page
         .lines()
-        .filter_map(|row| row.strip_prefix("- `")?.split_once("` ("))
-        .map(|(name, rest)| (name, rest.split(')').next().unwrap().to_owned()))
+        .filter_map(|row| row.strip_prefix("| `")?.split_once("` | "))
+        .map(|(name, rest)| (name, rest.split(' ').next().unwrap().to_owned()))
         .collect();
     let checks = curfew_http::types::Check::ALL.iter();
     let in_code: Vec<_> = checks
@@ -235,8 +235,10 @@ fn every_finding_is_documented_with_its_level() {
 #[test]
 fn every_metric_is_documented_with_its_labels() {
     let page = read("docs/reference/metrics.md");
-    let (_, lists) = page.split_once("\n- ").unwrap();
-    let names = lists.split('`').skip(1).step_by(2);
+    let rows = page
+        .lines()
+        .filter_map(|row| row.strip_prefix("| `curfew_"));
+    let names = rows.filter_map(|row| row.split('`').next());
     let documented: BTreeSet<String> = names.map(str::to_owned).collect();
     let name = |metric: &Metric| match metric.labels {
         [] => metric.name.replacen("curfew_", "", 1),

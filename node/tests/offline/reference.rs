@@ -214,7 +214,7 @@ fn every_policy_setting_is_described_with_its_bounds() {
         let variable = format!("CURFEW__POLICY__{}\n", setting.name.to_uppercase());
         let in_file = file.split("\n\n").find(|part| part.contains(&variable));
         // Some settings cannot stand in a file.
-        let item = format!("- `{}`:", setting.name);
+        let item = format!("| `{}` |", setting.name);
         let row = in_file
             .or_else(|| page.lines().find(|line| line.starts_with(&item)))
             .unwrap_or_else(|| panic!("configs/reference.toml lacks {}", setting.name));

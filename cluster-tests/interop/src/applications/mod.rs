@@ -104,7 +104,7 @@ pub(crate) fn run_all(
             application.journey(cluster, folder)
         });
     }
-    report("The way back", &|folder| {
+    report("Migrate back to Redis", &|folder| {
         way_back::way_back(cluster, folder)
     });
     let surviving: Vec<_> = catalog::ALL
@@ -223,7 +223,12 @@ mod tests {
         (PAGE, "Fastify", "js", "fastify.mjs"),
         (PAGE, "Go", "go", "scs.go"),
         ("redis.md", "JWTs for other services", "js", "express.mjs"),
-        ("import.md", "The way back", "python", "to-redis.py"),
+        (
+            "import.md",
+            "Migrate back to Redis",
+            "python",
+            "to-redis.py",
+        ),
     ];
 
     #[test]

@@ -91,9 +91,9 @@ fn six_commands_connect_an_application() {
 
 #[test]
 fn readme_has_the_commands_of_this_story() {
-    let readme = include_str!("../../../../README.md");
+    let readme = include_str!("../../../../docs/getting-started.md");
     let (_, section) = readme
-        .split_once("Six commands to production")
+        .split_once("Deploy a three-node cluster")
         .expect("the heading");
     let block = section.split("```").nth(1).expect("a block");
     let lines = block.lines().filter_map(|line| line.split('#').next());

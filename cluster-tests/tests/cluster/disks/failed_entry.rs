@@ -409,7 +409,7 @@ fn killed_recovery_loses_nothing() {
 fn disabled_tasks_write_nothing() {
     let rows = REFERENCE
         .lines()
-        .skip_while(|it| !it.starts_with("| task |"));
+        .skip_while(|it| !it.starts_with("| Task |"));
     let rows = rows.skip(2).map_while(|row| {
         let mut names = row.split('`').skip(1).step_by(2);
         names.next().zip(names.next())

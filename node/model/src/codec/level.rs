@@ -19,7 +19,7 @@
 //! 4. Read it in `http/src/routes/sessions/input.rs`, pass it on in `start.rs`, and show it in
 //!    `SessionShape` (`shape.rs`). A shown value must follow from the record, because
 //!    `http/src/request/kept_responses.rs` repeats responses.
-//! 5. Add a sample to the test of the level in `tests/golden.rs`. Describe the member in its doc
+//! 5. Add a sample to the test of the level in `tests/offline/golden.rs`. Describe the member in its doc
 //!    comment, and write `docs/reference/openapi.json` again (CONTRIBUTING.md).
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

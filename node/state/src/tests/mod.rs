@@ -1,5 +1,5 @@
 //! Tests of the single rules of `apply`. The properties that hold for every log are tested in
-//! `tests/replay.rs`.
+//! `tests/offline/replay.rs`.
 
 mod accepting;
 mod audit;

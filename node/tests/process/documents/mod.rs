@@ -202,7 +202,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
 /// read all blocks of a language.
 const OTHER_TESTS: &[(&str, &str)] = &[
     (
-        "README.md",
+        "docs/getting-started.md",
         "cluster-tests/interop/tests/applications/six_commands.rs",
     ),
     (
@@ -234,18 +234,23 @@ const OTHER_TESTS: &[(&str, &str)] = &[
 ];
 
 /// The pages whose own commands start the nodes. The others begin with a cluster of three.
-const START_NODES: &[&str] = &["README.md", "docs/run/node.md", "docs/run/cluster.md"];
+const START_NODES: &[&str] = &[
+    "README.md",
+    "docs/getting-started.md",
+    "docs/run/node.md",
+    "docs/run/cluster.md",
+];
 
 /// Commands that run before a section, because the text of the section assumes their result.
 const BEFORE: &[(&str, &str, &str)] = &[
     (
         "docs/concepts/guarantees.md",
-        "Wait until nobody accepts the session",
+        "Confirm a revocation everywhere",
         "curfew session start user-123",
     ),
     (
         "docs/run/audit.md",
-        "The audit log",
+        "Read the audit log",
         "curfew api-keys create billing --scope sessions:read,sessions:revoke --out billing.key
          curfew session revoke --user ann --reason logout --key-file billing.key",
     ),
@@ -266,24 +271,24 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/cluster.md",
-        "After `curfew join`",
+        "Nodes that joined with an invitation",
         "rm -rf curfew-data  # machines 1, 2, 3 and 4
          curfew serve --config curfew.toml  # machines 1, 2 and 3",
     ),
     (
         "docs/run/cluster.md",
-        "With the settings of the node",
+        "Nodes with a static configuration",
         "rm -rf curfew-data  # machine 3
          curfew serve --config curfew.toml  # machine 3",
     ),
     (
         "docs/run/secrets.md",
-        "An API key has leaked",
+        "Respond to a leaked API key",
         "curfew session start ada --key-file billing.key",
     ),
     (
         "docs/run/secrets.md",
-        "Changing the cluster secret",
+        "Rotate the cluster secret",
         "curfew secret new --out new.secret
          cat ../1/new.secret >> cluster.secret  # machines 1, 2 and 3
          curfew serve --config curfew.toml  # machine 1
@@ -296,7 +301,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/secrets.md",
-        "After a theft",
+        "Recover from a compromise",
         "curfew api-keys create shop-prod --scope sessions:write --out shop.key
          curfew secret new --out after-theft.secret
          cat cluster.secret > old.secret  # machines 1, 2 and 3
@@ -307,7 +312,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/secrets.md",
-        "The CA",
+        "Certificate authority",
         "cat curfew.toml | sed 's/^\\[node]$/&\\ntls = true/' > tls.toml
          curfew serve --config tls.toml",
     ),
@@ -318,7 +323,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/use/verifiers.md",
-        "The process `curfew verifier`",
+        "Run `curfew verifier` as a sidecar",
         "curfew policy set issuer=http://127.0.0.1:7410
          curfew session start user-123 --key-file shop.key",
     ),
