@@ -1,4 +1,4 @@
-//! G1, G2: the three commands of the README make a cluster of three empty machines.
+//! G1, G2: the three commands in docs/getting-started.md make a cluster of three empty machines.
 //!
 //! 1. Machine 1 runs `curfew serve --advertise`, and makes an invitation for two nodes.
 //! 2. Machine 2 joins. It has a copy of the data but no vote, since two voters tolerate no more
@@ -19,7 +19,7 @@ use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use cluster_tests::machines::{said, voters};
 use std::time::Duration;
 
-/// The README promises this.
+/// The manual promises this.
 const ALL_VOTE_MAX: Duration = Duration::from_secs(30);
 
 #[test]

@@ -171,6 +171,7 @@ fn documents_have_the_table() {
         "README.md of this story has another table; copy the printed one there"
     );
     let page = columns::read("docs/concepts/guarantees.md");
+    let (page, _exceptions) = page.split_once("\n## Exceptions").expect("the heading");
     let names = page
         .lines()
         .filter_map(|line| line.strip_prefix("| ")?.split(' ').next());

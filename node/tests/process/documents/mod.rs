@@ -29,19 +29,9 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
-    (
-        "README.md",
-        "cargo run -- demo",
-        "cluster-tests/interop/tests/console/demo.rs runs it",
-    ),
-    ("README.md", "uvx --from", "scripts/check-pack runs it"),
-    ("README.md", "npx -y", "scripts/check-pack runs it"),
+    ("README.md", "export PATH=", "the test puts `curfew` on the PATH itself"),
     ("README.md", "browser --", "it is a drawing"),
-    (
-        "README.md",
-        "new Verifier()",
-        "it is a part of the program in docs/use/verifiers.md",
-    ),
+    
     (
         "docs/run/install.md",
         "cargo install",
@@ -193,7 +183,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "verifier/docs/freshness.md",
-        "cargo test -p lease-tests",
+        "scripts/test cluster",
         "scripts/verify runs these tests",
     ),
 ];
