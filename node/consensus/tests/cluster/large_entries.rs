@@ -75,25 +75,34 @@ async fn returning_node_gets_large_entries() {
     let returned = away.start(Plan::new(3).on(&runtime)).await;
     same_state(&nodes, &returned).await;
     assert_eq!(returned.snapshots_installed(), 0);
-    let (last, _) = state_of(&returned);
 
     let away = returned.stop(runtime).await;
+    // The stopped node may have received entries that it has not applied, but none beyond this one.
+    let last = (nodes
+        .iter()
+        .map(|node| node.cluster.node_status().last_log_index))
+    .max()
+    .flatten();
     write(&nodes, 50, 60 << 10).await;
     write(&nodes, 2, 1 << 20).await;
     for node in nodes.iter() {
         node.cluster.snapshot().await.expect("a snapshot");
     }
     wait_for("the entries are purged", || {
-        nodes.iter().all(|node| {
-            let purged = node.cluster.node_status().purged_index;
-            purged.is_some_and(|purged| purged > last)
-        })
+        nodes
+            .iter()
+            .all(|node| node.cluster.node_status().purged_index > last)
     })
     .await;
 
     let runtime = own_runtime();
     let returned = away.start(Plan::new(3).on(&runtime)).await;
     same_state(&nodes, &returned).await;
+    // The new state is visible before the listener is notified.
+    wait_for("the snapshot is reported", || {
+        returned.snapshots_installed() > 0
+    })
+    .await;
     assert_eq!(returned.snapshots_installed(), 1);
     returned.stop(runtime).await;
 }
