@@ -163,7 +163,9 @@ fn asked(after: Option<Position>) -> Subscription {
 }
 
 fn session_of(index: LogIndex) -> SessionId {
-    SessionId(u128::from(index).to_be_bytes())
+    // The state uses the first bytes of an ID as a hash. Equal prefixes would make lookups linear.
+    let prefix = index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    SessionId(((u128::from(prefix) << 64) | u128::from(index)).to_be_bytes())
 }
 
 fn start(session_id: SessionId) -> Command {

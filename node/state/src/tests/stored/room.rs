@@ -153,8 +153,10 @@ fn many_small_visitors_do_not_block_a_large_value() {
             data: Some(Blob(vec![0; 1].into())),
             ..start("ann", 1)
         };
-        visitor.token.0[30..].copy_from_slice(&n.to_be_bytes());
-        visitor.session_id.0[14..].copy_from_slice(&n.to_be_bytes());
+        // The first bytes select the hash bucket. The last ones keep the IDs apart from `id(n)`.
+        (visitor.token.0[31], visitor.session_id.0[15]) = (0, 0);
+        visitor.token.0[..2].copy_from_slice(&n.to_le_bytes());
+        visitor.session_id.0[..2].copy_from_slice(&n.to_le_bytes());
         world.run(Command::Start(visitor));
     }
     let full = world.state.data_bytes();
