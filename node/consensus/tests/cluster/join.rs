@@ -1,4 +1,4 @@
-//! Join failures. A node reports an unknown invitation only after trying it for 10 s.
+//! The errors that a node reports when it cannot join a cluster.
 
 use crate::testing::{Plan, TestNode, invitation, new_node};
 use curfew_consensus::raft::{InvitationCode, NewNode, join};

@@ -1,5 +1,5 @@
-//! Tests with real Raft nodes that take several seconds each, because they wait for a fixed
-//! timeout or write a lot of data.
+//! Tests that drive real Raft nodes through the public API. Tests that wait several seconds for a
+//! fixed timeout, or write a lot of data, belong here rather than in the unit tests.
 
 #![cfg(test)]
 
