@@ -292,10 +292,10 @@ impl TestNode {
                 join,
                 listening_ms: plan.listening_ms,
                 heartbeat_ms: 50,
-                // Followers wait at least 9 s for their leader, so that load causes no election.
-                // The first election and leadership transfers do not wait for these timeouts.
-                election_min_ms: 3_000,
-                election_max_ms: 6_000,
+                // Followers wait 3.5 to 6 s for their leader, so that load causes no election. Longer
+                // timeouts would slow down the tests, because the first election often fails.
+                election_min_ms: 500,
+                election_max_ms: 3_000,
                 elections_follow_distance: false,
                 leader_priority: 0,
                 refresh_interval_ms: 100,
