@@ -1,11 +1,14 @@
 //! Checks `Jws::parse` and `VerifyingKey::check` against the public Wycheproof vectors for JWS and
 //! JWK.
 
+use aws_lc_rs::hmac;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 use curfew_verifier::Keys;
-use curfew_verifier::jwt::{Jws, VerifyingKey};
+use curfew_verifier::jwt::{Jws, JwsError, VerifyingKey};
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Defective vectors, for which the strict verifier is right.
 const JWS_EXCEPTIONS: &[(u64, &str)] = &[
@@ -68,8 +71,69 @@ fn vectors(file: &str) -> Option<Vectors> {
     Some(vectors)
 }
 
-fn accepts(key: &VerifyingKey, jws: &str) -> bool {
-    Jws::parse(jws).and_then(|jws| key.check(&jws)).is_ok()
+/// The verifier supports no HMAC keys, but most vectors for malformed tokens use them. For these
+/// vectors the test computes the HMAC, and leaves every check of the encoding to the verifier.
+enum Key {
+    Public(Box<VerifyingKey>),
+    Hmac { alg: String, key: Box<hmac::Key> },
+}
+
+const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::URL_SAFE,
+    GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+impl Key {
+    fn from_jwk(jwk: Value) -> Option<Self> {
+        if jwk["kty"] != "oct" {
+            return public_key(jwk).map(|key| Self::Public(key.into()));
+        }
+        let alg = jwk["alg"].as_str()?.to_owned();
+        let algorithm = match alg.as_str() {
+            "HS256" => hmac::HMAC_SHA256,
+            "HS384" => hmac::HMAC_SHA384,
+            "HS512" => hmac::HMAC_SHA512,
+            _ => return None,
+        };
+        let secret = LENIENT_BASE64.decode(jwk["k"].as_str()?).ok()?;
+        let key = hmac::Key::new(algorithm, &secret).into();
+        assert!(
+            public_key(jwk).is_none(),
+            "the verifier accepts an HMAC key"
+        );
+        Some(Self::Hmac { alg, key })
+    }
+
+    fn accepts(&self, text: &str) -> bool {
+        let Ok(jws) = Jws::parse(text) else {
+            return false;
+        };
+        match self {
+            Self::Public(key) => key.check(&jws).is_ok(),
+            Self::Hmac { alg, key } => {
+                let (message, signature) = text.rsplit_once('.').expect("a JWS has three parts");
+                let is_authentic =
+                    |tag: Vec<u8>| hmac::verify(key, message.as_bytes(), &tag).is_ok();
+                jws.alg() == alg
+                    && is_well_encoded(signature)
+                    && LENIENT_BASE64.decode(signature).is_ok_and(is_authentic)
+            }
+        }
+    }
+}
+
+fn public_key(jwk: Value) -> Option<VerifyingKey> {
+    VerifyingKey::from_jwk(&serde_json::from_value::<Jwk>(jwk).ok()?).ok()
+}
+
+/// Whether the verifier can decode a signature. The result is the same for every key.
+fn is_well_encoded(signature: &str) -> bool {
+    let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
+    let key = public_key(json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": x}));
+    let key = key.expect("the key from RFC 8037 is valid");
+    key.check_signature(b"", signature) != Err(JwsError::Encoding)
 }
 
 #[test]
@@ -133,7 +197,7 @@ fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
             let text = jws
                 .as_str()
                 .map_or_else(|| jws.to_string(), ToOwned::to_owned);
-            if keys.iter().any(|key| accepts(key, &text)) != (test.result == "valid") {
+            if keys.iter().any(|key| key.accepts(&text)) != (test.result == "valid") {
                 disagreements.push((test.id, test.comment));
             }
         }
@@ -144,16 +208,11 @@ fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
 }
 
 /// The usable keys of a JWK or a JWK Set.
-fn keys_of(mut jwk: Value) -> Vec<VerifyingKey> {
+fn keys_of(mut jwk: Value) -> Vec<Key> {
     let jwks = jwk
         .get_mut("keys")
         .map(Value::take)
         .and_then(|keys| keys.as_array().cloned())
         .unwrap_or_else(|| vec![jwk]);
-    let usable = |jwk| {
-        serde_json::from_value::<Jwk>(jwk)
-            .ok()
-            .and_then(|jwk| VerifyingKey::from_jwk(&jwk).ok())
-    };
-    jwks.into_iter().filter_map(usable).collect()
+    jwks.into_iter().filter_map(Key::from_jwk).collect()
 }
