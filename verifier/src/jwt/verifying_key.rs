@@ -175,13 +175,6 @@ impl PublicKey {
             (PS512, AlgorithmParameters::RSA(key)) => {
                 modulus(&signature::RSA_PSS_2048_8192_SHA512, key)
             }
-            // Only for tests, so that all public vectors run through the code that ships. No cluster
-            // has such a key, and no verifier accepts one.
-            #[cfg(test)]
-            (
-                Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512,
-                AlgorithmParameters::OctetKey(key),
-            ) => Ok(Self::Other(DecodingKey::from_secret(&decode(&key.value)?))),
             _ => Err(JwkError::Alg),
         }
     }
