@@ -21,6 +21,7 @@ pub struct NetworkMachines {
     running: Vec<(u64, Child)>,
     capture: Option<Capture>,
     home: TempDir,
+    environment: Vec<(String, String)>,
 }
 
 /// A process that captures all packets on a cable.
@@ -52,6 +53,7 @@ impl NetworkMachines {
             count,
             running: Vec::new(),
             capture: None,
+environment: Vec::new(),
             home: tempfile::tempdir().map_err(|error| error.to_string())?,
         };
         let switch = machines.switch();
@@ -82,6 +84,13 @@ impl NetworkMachines {
         }
         machines.check_capture()?;
         Ok(machines)
+    }
+
+    /// Runs the nodes on relaxed timers instead of their defaults.
+    #[must_use]
+    pub fn with_relaxed_timers(mut self) -> Self {
+        self.environment = crate::cluster::relaxed_environment();
+        self
     }
 
     /// The address at which the other machines reach a machine.
@@ -368,7 +377,7 @@ impl NetworkMachines {
             .args(["netns", "exec", namespace])
             .arg(program)
             .args(arguments);
-        binary::without_settings(&mut command);
+        binary::without_settings(&mut command).envs(self.environment.iter().cloned());
         command
     }
 

@@ -316,6 +316,10 @@ impl Layout {
         let mut add = |line: String| writeln!(toml, "{line}").expect("a string grows");
         add(format!("[node]\nid = {}", seat.id));
         add(format!("[api]\nlisten = \"{}\"", seat.api));
+        if !self.plan.has_production_timers {
+            // Many clusters run at once, so don't start a thread per core in each node.
+            add("workers = 2".to_owned());
+        }
         add(format!("[admin]\nlisten = \"{}\"", seat.admin));
         add(format!("[peer]\nlisten = \"{}\"", seat.peer));
         if let Some(fields) = &self.plan.redis_user_fields {

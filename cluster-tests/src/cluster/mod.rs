@@ -10,6 +10,7 @@ mod timers;
 pub use files::hold_addresses;
 pub use files::{ClusterPlan, FIRST_SECRET};
 pub use status::{Leader, NodeReport, ReportedMember, StateDigest, StatusResponse};
+pub(crate) use timers::relaxed_environment;
 pub use timers::{MAX_STALENESS_MS, PRODUCTION_STALENESS_MS};
 
 use crate::client::RecordingClient;

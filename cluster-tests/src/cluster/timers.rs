@@ -18,6 +18,18 @@ pub(super) fn relaxed() -> String {
     )
 }
 
+/// The relaxed timers as environment variables, for nodes without a configuration file.
+pub(crate) fn relaxed_environment() -> Vec<(String, String)> {
+    let mut variables = Vec::new();
+    for (name, table) in merge([relaxed()].iter()).iter() {
+        for (key, value) in table.as_table().expect("every setting is in a table") {
+            let variable = format!("CURFEW__{name}__{key}").to_uppercase();
+            variables.push((variable, value.to_string().trim().to_owned()));
+        }
+    }
+    variables
+}
+
 /// Merges TOML documents that consist of tables. Later values override earlier ones.
 pub(super) fn merge<'a>(documents: impl Iterator<Item = &'a String>) -> DocumentMut {
     let mut merged = DocumentMut::new();

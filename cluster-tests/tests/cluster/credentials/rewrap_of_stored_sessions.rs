@@ -56,14 +56,16 @@ fn rewrap_is_complete_or_says_why_not() {
     restart(&cluster, 3, &[NEW, OLD]);
     let logins = AtomicU64::new(0);
     let log_in = |_, over: &AtomicBool| {
-        let mut redis = RedisClient::connect(cluster.redis(2), &shop).expect("a connection");
         while !over.load(Ordering::SeqCst) {
             let login = logins.fetch_add(1, Ordering::SeqCst);
-            redis.ask_surely(&[
-                "SET",
-                &key(login * 7 % SESSIONS),
-                &value(&format!("new-{login}")),
-            ]);
+            let (key, value) = (key(login * 7 % SESSIONS), value(&format!("new-{login}")));
+            wait_until("a login", || {
+                let redis = RedisClient::connect(cluster.redis(2), &shop);
+                match redis.and_then(|mut redis| redis.ask(&["SET", &key, &value])) {
+                    Ok(reply) if reply.text() == "OK" => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
+            });
         }
     };
     let done = load::beside(4, log_in, || {

@@ -9,6 +9,7 @@
 //! 4. The stalled subscriber reads on, and gets everything too, in order and once. (A `resync`
 //!    would be correct as well. The subscriber would then fetch the list.)
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::load::mill;
 use cluster_tests::{check, facts};
@@ -43,7 +44,13 @@ fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
 
     let mut revoked = BTreeSet::new();
     let last = loop {
-        revoked.extend(mill::with_revocations(&cluster, WORKERS, AT_A_TIME, |_| ()).1);
+        let keep_connected = |so_far: &AtomicU64| {
+            facts::wait_for("a batch of revocations", || {
+                stalled.stay_connected();
+                (so_far.load(Ordering::SeqCst) >= AT_A_TIME).then_some(())
+            });
+        };
+        revoked.extend(mill::with_revocations(&cluster, WORKERS, AT_A_TIME, keep_connected).1);
         let last = *revoked.last().expect("some were revoked");
         // Wait for the others too. If they fell behind, the ring buffer would drop their events as
         // well.

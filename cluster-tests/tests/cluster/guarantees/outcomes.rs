@@ -404,8 +404,7 @@ fn ok() -> RedisAnswer {
 /// Two clients at two nodes get ready, and then send their last command at the same time. Exactly one
 /// may win. A round in which a node could not decide does not count, but must not have two winners.
 fn race(stage: &Stage, ready: fn(&mut RedisClient, &str, &str), last: fn(&str) -> Vec<&str>) {
-    let mut decided = 0;
-    wait_until("enough races are decided", || {
+    let mut round = || {
         let (key, via) = (new_key(), stage.via(Way::Redis, 1));
         assert_eq!(
             Answer::settled(|| via.command(&["SET", &key, "first", "EX", "600"])),
@@ -424,14 +423,13 @@ fn race(stage: &Stage, ready: fn(&mut RedisClient, &str, &str), last: fn(&str) -
             Ok(RedisAnswer::List(answers)) => Some(answers.is_some()),
             _ => None,
         });
-        if let [Some(first), Some(second)] = has_won {
-            assert_ne!(first, second, "both or none have won {:?}", last("the key"));
-            decided += 1;
-        }
-        (decided == RACES)
-            .then_some(())
-            .ok_or(format!("{decided} are"))
-    });
+        let [first, second] = has_won;
+        assert_ne!(first?, second?, "both or neither won {:?}", last("the key"));
+        Some(())
+    };
+    for _ in 0..RACES {
+        wait_for("a race is decided", &mut round);
+    }
 }
 
 fn one_client_gets_the_value_of_getdel(stage: &Stage) {

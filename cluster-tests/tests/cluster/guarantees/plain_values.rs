@@ -1,5 +1,6 @@
 //! Plain values are no sessions, so they have no column. These stories show what the rows mean for them.
 
+use cluster_tests::facts::wait_for;
 use super::procedures::{SECOND_SECRET, THIRD_SECRET, replace_secret, restart_with, restore};
 use super::stage::Stage;
 use super::ways::Way;
@@ -14,35 +15,49 @@ fn with_plain_keys(row: &str, nodes: u64) -> Stage {
     stage
 }
 
+/// Repeats an idempotent command until it gets a final reply.
 fn ask(stage: &Stage, node: u64, command: &str) -> RedisAnswer {
+    wait_for(command, || try_ask(stage, node, command))
+}
+
+/// Returns `None` if the command was not applied, or if its outcome is unknown.
+fn try_ask(stage: &Stage, node: u64, command: &str) -> Option<RedisAnswer> {
     let words: Vec<_> = command.split(' ').collect();
-    stage.via(Way::Redis, node).redis().ask_surely(&words)
+    let reply = stage.via(Way::Redis, node).redis().ask(&words).ok();
+    reply.filter(|reply| !matches!(reply, RedisAnswer::Error(error) if error.starts_with("LOADING")))
 }
 
 #[test]
 fn lock_and_counter_outlive_the_leader() {
     let stage = with_plain_keys("plain-leader", 3);
     let (leader, follower) = stage.roles();
-    assert_eq!(
-        ask(&stage, leader, "SET p:lock ann NX PX 600000"),
-        Word("OK".to_owned())
-    );
-    assert_eq!(ask(&stage, follower, "INCR p:count"), Number(1));
-    assert_eq!(ask(&stage, leader, "INCR p:count"), Number(2));
-    assert_eq!(ask(&stage, leader, "HSET p:hash name ann"), Number(1));
+    // A write with an unknown outcome cannot be repeated, so each attempt uses new keys.
+    let mut attempts = 0..;
+    let prefix = wait_for("all writes are acknowledged", || {
+        let prefix = format!("p:{}", attempts.next()?);
+        for (node, command, expected) in [
+            (leader, "SET KEY:lock ann NX PX 600000", Word("OK".to_owned())),
+            (follower, "INCR KEY:count", Number(1)),
+            (leader, "INCR KEY:count", Number(2)),
+            (leader, "HSET KEY:hash name ann", Number(1)),
+        ] {
+            let reply = try_ask(&stage, node, &command.replace("KEY", &prefix))?;
+            assert_eq!(reply, expected, "{command}");
+        }
+        Some(prefix)
+    });
+
     stage.cluster.kill(leader);
     let others = stage.cluster.running();
     stage.cluster.fresh(&others);
     for node in others {
-        assert_eq!(
-            ask(&stage, node, "SET p:lock bob NX PX 600000"),
-            Value(None)
-        );
-        assert_eq!(ask(&stage, node, "GET p:count"), Value(Some("2".into())));
-        assert_eq!(
-            ask(&stage, node, "HGET p:hash name"),
-            Value(Some("ann".into()))
-        );
+        for (command, expected) in [
+            ("SET KEY:lock bob NX PX 600000", Value(None)),
+            ("GET KEY:count", Value(Some("2".into()))),
+            ("HGET KEY:hash name", Value(Some("ann".into()))),
+        ] {
+            assert_eq!(ask(&stage, node, &command.replace("KEY", &prefix)), expected, "{command}");
+        }
     }
 }
 

@@ -19,7 +19,7 @@ const MISTYPED: &str = "10.74.2.77";
 #[test]
 fn renumbered_machines_keep_their_sessions() {
     let mut machines = match NetworkMachines::start(3) {
-        Ok(machines) => machines,
+        Ok(machines) => machines.with_relaxed_timers(),
         Err(why) => return test_support::skip(&why),
     };
     let node = binary::with_faults();

@@ -23,7 +23,7 @@ const USER: &str = "ada-must-not-be-on-the-wire";
 #[test]
 fn three_machines_form_an_encrypted_cluster() {
     let mut machines = match NetworkMachines::start(3) {
-        Ok(machines) => machines,
+        Ok(machines) => machines.with_relaxed_timers(),
         Err(why) => return test_support::skip(&why),
     };
     machines.capture(1);

@@ -20,7 +20,7 @@ const NEW_ADDRESS: &str = "10.74.2.99";
 #[test]
 fn five_machines_survive_their_network() {
     let mut machines = match NetworkMachines::start(5) {
-        Ok(machines) => machines,
+        Ok(machines) => machines.with_relaxed_timers(),
         Err(why) => return test_support::skip(&why),
     };
     let node = binary::with_faults();
