@@ -9,19 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// Sends a signal to a program that this process has started. After SIGSTOP, it waits until all threads
-/// have stopped: on a busy machine, some go on for long enough to answer a request.
-pub(crate) fn signal(process_id: u32, signal: Signal) -> io::Result<()> {
-    let pid = i32::try_from(process_id).ok().and_then(Pid::from_raw);
-    let pid = pid.ok_or(io::ErrorKind::InvalidInput)?;
-    kill_process(pid, signal)?;
-    if signal == Signal::STOP {
-        let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), until))?;
-    }
-    Ok(())
-}
-
 /// Starts a program. Until the program runs, the new process has a copy of every socket of this
 /// process. So it could keep a port from a node that is about to listen on it. Therefore no program
 /// starts while a thread holds `no_start`.

@@ -822,34 +822,19 @@ impl PendingRead {
     /// Waits for the response, and records it in the history.
     #[must_use]
     pub fn answer(mut self) -> ReadOutcome {
-        let mut text = String::new();
-        let read = self
+        let response = self
             .socket
             .set_read_timeout(Some(DEADLINE))
-            .and_then(|()| self.socket.read_to_string(&mut text));
-        let seen = seen(match read {
-            Ok(_) => parse(&text)
-                .inspect(|answer| self.client.recorder.secrets.learn_from(&answer.body))
-                .ok_or_else(|| NoAnswer::Lost(format!("no whole answer: {text}"))),
-            Err(e) => Err(NoAnswer::Lost(e.to_string())),
-        });
+            .and_then(|()| test_support::http::HttpConnection::new(&mut self.socket).receive());
+        let seen = seen(
+            response
+                .inspect(|response| self.client.recorder.secrets.learn_from(&response.body))
+                .map_err(|error| NoAnswer::Lost(error.to_string())),
+        );
         self.client
             .note_read(self.node, &self.session, self.level, self.t0, &seen);
         seen
     }
-}
-
-/// Parses an HTTP response whose body is not chunked.
-fn parse(text: &str) -> Option<HttpAnswer> {
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some(HttpAnswer {
-        status,
-        text: body.to_owned(),
-        body: serde_json::from_str(body).unwrap_or(Value::Null),
-        position: None,
-        headers: Vec::new(),
-    })
 }
 
 /// What the response to an authentication means.

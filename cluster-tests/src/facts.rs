@@ -5,7 +5,7 @@ use crate::client::{ReadLevel, RecordingClient, WriteOutcome};
 use crate::cluster::TestCluster;
 use crate::history::{Operation, OperationOutcome};
 use crate::{check, clock};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
@@ -165,6 +165,19 @@ pub fn equal_digests(cluster: &TestCluster) {
         compared.iter().all(|it| it.2 == *digest),
         "the nodes differ at index {index}: {compared:?}"
     );
+}
+
+/// Adds a started, empty node as a learner.
+#[track_caller]
+pub fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
+    let client = cluster.client("members");
+    wait_until(&format!("node {id} is added"), || {
+        let body = json!({"node_id": id, "peer": cluster.peer(id), "api": cluster.api(id)});
+        match client.admin(leader, "POST", "/admin/v1/cluster/members", Some(&body)) {
+            WriteOutcome::Done(_) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
 }
 
 /// Removes a member through a node. An attempt with an unknown outcome may have done that already.

@@ -53,7 +53,7 @@ impl NetworkMachines {
             count,
             running: Vec::new(),
             capture: None,
-environment: Vec::new(),
+            environment: Vec::new(),
             home: tempfile::tempdir().map_err(|error| error.to_string())?,
         };
         let switch = machines.switch();

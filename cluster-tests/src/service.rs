@@ -13,12 +13,13 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 use test_support::DEADLINE;
+use test_support::{Process, clean_command};
 
 /// A running program; killed when it is dropped.
 #[derive(Debug)]
 pub struct ServiceProcess {
     name: String,
-    process: Child,
+    process: Process,
     folder: TempDir,
     address: SocketAddr,
     secrets: SeenSecrets,
@@ -42,18 +43,15 @@ impl ServiceProcess {
     ) -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let log = folder.path().join("log");
-        let to = std::fs::File::create(&log).expect("the log can be written");
-        let mut command = Command::new(program);
-        crate::binary::without_settings(&mut command)
+        let mut command = clean_command(program);
+        command
             .args(arguments)
             .env("CURFEW_API_KEY", cluster.root_key())
             .envs(environment.iter().copied());
-        command
-            .stdin(Stdio::null())
-            .stderr(to.try_clone().expect("a descriptor"))
-            .stdout(to);
-        let process = crate::binary::start(&mut command)
+        let turn = crate::binary::no_start();
+        let process = Process::spawn_with_log(&mut command, &log)
             .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
+        drop(turn);
         let address = wait_for(&format!("{name} says where it listens"), || {
             address_in(&std::fs::read_to_string(&log).ok()?)
         });
@@ -126,24 +124,17 @@ impl ServiceProcess {
     /// Sends SIGTERM, and waits until the program has ended.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
-        self.signal(Signal::TERM);
-        crate::facts::wait_for(&format!("the end of {}", self.name), || {
-            self.process.try_wait().expect("a child can be waited for")
-        })
+        self.process.terminate()
     }
 
     /// Pauses the program with SIGSTOP.
     pub fn pause(&self) {
-        self.signal(Signal::STOP);
+        self.process.signal(Signal::STOP);
     }
 
     /// Lets a paused program continue.
     pub fn resume(&self) {
-        self.signal(Signal::CONT);
-    }
-
-    fn signal(&self, signal: Signal) {
-        crate::binary::signal(self.process.id(), signal).expect("it can be signalled");
+        self.process.signal(Signal::CONT);
     }
 
     /// The output of the program so far.
@@ -155,9 +146,7 @@ impl ServiceProcess {
 
 impl Drop for ServiceProcess {
     fn drop(&mut self) {
-        // The program may have ended by itself.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
         if !std::thread::panicking() {
             let leaks = self.secrets.leaks(&[self.folder.path().join("log")]);
             assert!(

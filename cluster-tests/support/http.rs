@@ -203,13 +203,29 @@ impl<S: Read + Write> HttpConnection<S> {
         Self(BufReader::new(stream))
     }
 
-    /// Sends a request and reads its response, which must have a `Content-Length`.
+    /// Sends a request and reads its response.
     pub fn request(&mut self, method: &str, target: &str, body: &[u8]) -> io::Result<HttpResponse> {
         let request = encode(method, target, &[("Host", "x")], body);
-        self.0.get_mut().write_all(&request)?;
+        self.send_raw(&request)?;
+        self.receive()
+    }
+
+    /// Sends an encoded request without waiting for its response.
+    pub fn send_raw(&mut self, request: &[u8]) -> io::Result<()> {
+        self.0.get_mut().write_all(request)
+    }
+
+    /// The underlying stream.
+    pub fn stream(&self) -> &S {
+        self.0.get_ref()
+    }
+
+    /// Reads the next response, which must have a `Content-Length` unless its status is 204.
+    pub fn receive(&mut self) -> io::Result<HttpResponse> {
         let head = read_head(&mut self.0)?;
         let length = head.header("content-length");
         let length = length.and_then(|length| length.parse().ok());
+        let length = length.or((head.status == 204).then_some(0));
         let mut body = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
         self.0.read_exact(&mut body)?;
         Ok(HttpResponse::new(head.status, head.headers, &body))

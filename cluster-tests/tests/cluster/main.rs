@@ -70,19 +70,6 @@ fn snapshot_and_purge(cluster: &TestCluster, nodes: &[u64]) -> u64 {
     reached
 }
 
-/// Adds a started, empty node as a learner.
-#[track_caller]
-fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
-    let client = cluster.client("members");
-    wait_until(&format!("node {id} is added"), || {
-        let body = json!({"node_id": id, "peer": cluster.peer(id), "api": cluster.api(id)});
-        match client.admin(leader, "POST", "/admin/v1/cluster/members", Some(&body)) {
-            WriteOutcome::Done(_) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    });
-}
-
 /// Changes the policy through a node; returns the position of the change.
 #[track_caller]
 fn change_policy(cluster: &TestCluster, node: u64, change: &Value) -> String {

@@ -10,4 +10,5 @@ mod far_apart;
 mod issued_before;
 mod join_by_invitation;
 mod nobody_accepts;
+mod rolling_upgrade;
 mod soak;

@@ -35,7 +35,11 @@ const EARLIER: u64 = 13;
 #[test]
 fn nodes_are_upgraded_one_by_one() {
     let chance = Chance::of_this_run("rolling_upgrade");
-    let cluster = TestCluster::planned(ClusterPlan::new("rolling_upgrade", 3).spares(1));
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("rolling_upgrade", 3)
+            .production_timers()
+            .spares(1),
+    );
     let earlier_program = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
     let as_earlier = |node| match &earlier_program {
         Some(binary) => cluster.runs(node, binary),
@@ -98,7 +102,7 @@ fn nodes_are_upgraded_one_by_one() {
         let leader = cluster.wait_leader();
         as_this(4);
         cluster.start(4);
-        crate::add_member(&cluster, leader, 4);
+        facts::add_member(&cluster, leader, 4);
         wait_until("node 4 takes the place of node 3", || {
             match client.admin(
                 1,
@@ -144,7 +148,9 @@ fn nodes_are_upgraded_one_by_one() {
 /// Starts one session after the other. Sends each start to one node after the other, until a node
 /// acknowledges it.
 fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
-    let client = cluster.client("everywhere-known").without_retries();
+    let client = cluster
+        .client("everywhere-known")
+        .patience(Duration::from_secs(4));
     while !over.load(Ordering::SeqCst) {
         let number = starts.fetch_add(1, Ordering::SeqCst);
         let key = format!("start-{number}");

@@ -115,7 +115,7 @@ fn every_node_knows_the_same_api_keys() {
     let leader = story.cluster.all_fresh();
     crate::snapshot_and_purge(&story.cluster, &[1, 2, 3]);
     story.cluster.start(4);
-    crate::add_member(&story.cluster, leader, 4);
+    cluster_tests::facts::add_member(&story.cluster, leader, 4);
     story.cluster.fresh(&[1, 2, 3, 4]);
     for (key, status) in [
         (&first, 401),

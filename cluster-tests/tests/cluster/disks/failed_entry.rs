@@ -188,7 +188,7 @@ fn cluster_goes_on_without_a_failing_task() {
     cluster.fresh(&[node]);
     for spare in [4, 5] {
         cluster.start(spare);
-        crate::add_member(cluster, node, spare);
+        cluster_tests::facts::add_member(cluster, node, spare);
     }
     cluster.fresh(&[node, 4, 5]);
     for node in [node, 4, 5] {

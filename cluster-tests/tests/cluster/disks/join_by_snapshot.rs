@@ -34,7 +34,7 @@ fn join_from_nothing_by_snapshot() {
     let snapshot = crate::snapshot_and_purge(&cluster, &[1, 2, 3]);
 
     cluster.start(4);
-    crate::add_member(&cluster, leader, 4);
+    cluster_tests::facts::add_member(&cluster, leader, 4);
     cluster.applied(4, snapshot);
     let status = cluster.status(4).expect("a status");
     assert!(
@@ -89,7 +89,7 @@ fn snapshot_is_sent_again_after_a_silent_loss() {
 
     cluster.set_link(1, 2, LinkState::CutFirstAbove(50_000));
     cluster.start(2);
-    crate::add_member(&cluster, 1, 2);
+    cluster_tests::facts::add_member(&cluster, 1, 2);
     // Only a large snapshot may take as long as the full deadline.
     cluster_tests::facts::wait_until_within("the second try", DEADLINE / 2, || {
         let log = cluster.log(1);

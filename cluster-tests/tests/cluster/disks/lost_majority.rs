@@ -195,7 +195,7 @@ fn survivor_goes_on_alone() {
 
     for node in [4, 5] {
         cluster.start(node);
-        crate::add_member(&cluster, survivor, node);
+        cluster_tests::facts::add_member(&cluster, survivor, node);
     }
     cluster.fresh(&[survivor, 4, 5]);
     assert!(

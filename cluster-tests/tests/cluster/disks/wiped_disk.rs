@@ -79,7 +79,7 @@ fn wiped_disk_cannot_take_part() {
     let leader = cluster.fresh(&[1, 3]);
     facts::remove_member(&client, leader, 2);
     cluster.start(4);
-    crate::add_member(&cluster, leader, 4);
+    cluster_tests::facts::add_member(&cluster, leader, 4);
     cluster.fresh(&[1, 3, 4]);
     facts::happy_end(&cluster);
 }

@@ -9,12 +9,12 @@
 //! 4. The stalled subscriber reads on, and gets everything too, in order and once. (A `resync`
 //!    would be correct as well. The subscriber would then fetch the list.)
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::load::mill;
 use cluster_tests::{check, facts};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A ring buffer that is soon full.
 const SHORT_RING: &str = "[feed]\nsubscriber_queue_max = 32\n";

@@ -1,10 +1,10 @@
 //! Plain values are no sessions, so they have no column. These stories show what the rows mean for them.
 
-use cluster_tests::facts::wait_for;
 use super::procedures::{SECOND_SECRET, THIRD_SECRET, replace_secret, restart_with, restore};
 use super::stage::Stage;
 use super::ways::Way;
 use cluster_tests::cluster::FIRST_SECRET;
+use cluster_tests::facts::wait_for;
 use cluster_tests::redis_client::RedisAnswer::{self, List, Number, Value, Word};
 
 fn with_plain_keys(row: &str, nodes: u64) -> Stage {
@@ -24,7 +24,8 @@ fn ask(stage: &Stage, node: u64, command: &str) -> RedisAnswer {
 fn try_ask(stage: &Stage, node: u64, command: &str) -> Option<RedisAnswer> {
     let words: Vec<_> = command.split(' ').collect();
     let reply = stage.via(Way::Redis, node).redis().ask(&words).ok();
-    reply.filter(|reply| !matches!(reply, RedisAnswer::Error(error) if error.starts_with("LOADING")))
+    reply
+        .filter(|reply| !matches!(reply, RedisAnswer::Error(error) if error.starts_with("LOADING")))
 }
 
 #[test]
@@ -36,7 +37,11 @@ fn lock_and_counter_outlive_the_leader() {
     let prefix = wait_for("all writes are acknowledged", || {
         let prefix = format!("p:{}", attempts.next()?);
         for (node, command, expected) in [
-            (leader, "SET KEY:lock ann NX PX 600000", Word("OK".to_owned())),
+            (
+                leader,
+                "SET KEY:lock ann NX PX 600000",
+                Word("OK".to_owned()),
+            ),
             (follower, "INCR KEY:count", Number(1)),
             (leader, "INCR KEY:count", Number(2)),
             (leader, "HSET KEY:hash name ann", Number(1)),
@@ -56,7 +61,11 @@ fn lock_and_counter_outlive_the_leader() {
             ("GET KEY:count", Value(Some("2".into()))),
             ("HGET KEY:hash name", Value(Some("ann".into()))),
         ] {
-            assert_eq!(ask(&stage, node, &command.replace("KEY", &prefix)), expected, "{command}");
+            assert_eq!(
+                ask(&stage, node, &command.replace("KEY", &prefix)),
+                expected,
+                "{command}"
+            );
         }
     }
 }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use test_support::DEADLINE;
+use test_support::http::HttpConnection;
 
 #[derive(Clone)]
 pub(super) struct Request {
@@ -46,7 +47,7 @@ impl Request {
     pub(super) fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect(&self.to)?;
         stream.set_read_timeout(Some(DEADLINE))?;
-        Ok(Connection(BufReader::new(stream)))
+        Ok(Connection(HttpConnection::new(stream)))
     }
 
     /// Sends the request on a new connection. A running node answers each request.
@@ -75,17 +76,17 @@ impl Request {
     }
 }
 
-pub(super) struct Connection(BufReader<TcpStream>);
+pub(super) struct Connection(HttpConnection);
 
 impl Connection {
     pub(super) fn send(&mut self, Request { head, body, .. }: &Request) -> io::Result<()> {
         let text = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-        self.0.get_mut().write_all(text.as_bytes())
+        self.0.send_raw(text.as_bytes())
     }
 
     /// Whether the connection is open, and no response has begun.
     pub(super) fn is_waiting(&self) -> bool {
-        let stream = self.0.get_ref();
+        let stream = self.0.stream();
         stream.set_nonblocking(true).expect("a socket");
         let peeked = stream.peek(&mut [0]);
         stream.set_nonblocking(false).expect("a socket");
@@ -93,34 +94,6 @@ impl Connection {
     }
 
     pub(super) fn answer(&mut self) -> io::Result<HttpAnswer> {
-        let lines = self
-            .0
-            .by_ref()
-            .lines()
-            .take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
-        let lines: Vec<String> = lines.collect::<io::Result<_>>()?;
-        let status = lines
-            .first()
-            .and_then(|line| line.split(' ').nth(1)?.parse().ok());
-        let headers = lines.iter().filter_map(|line| line.split_once(": "));
-        let mut answer = HttpAnswer {
-            status: status.ok_or(io::ErrorKind::UnexpectedEof)?,
-            text: String::new(),
-            body: Value::Null,
-            position: None,
-            headers: headers
-                .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
-                .collect(),
-        };
-        let length = answer
-            .header("content-length")
-            .and_then(|it| it.parse().ok());
-        self.0
-            .by_ref()
-            .take(length.unwrap_or(0))
-            .read_to_string(&mut answer.text)?;
-        answer.body = serde_json::from_str(&answer.text).unwrap_or(Value::Null);
-        answer.position = answer.header("curfew-position").map(str::to_owned);
-        Ok(answer)
+        self.0.receive()
     }
 }

@@ -3,5 +3,4 @@
 mod first_start;
 mod preferred_leader;
 mod renumbered_machines;
-mod rolling_upgrade;
 mod three_machines;

@@ -197,7 +197,7 @@ fn survives(cluster: &TestCluster, client: &RecordingClient) {
     }
     let snapshot = crate::snapshot_and_purge(cluster, &[1, 2, 3]);
     cluster.start(4);
-    crate::add_member(cluster, leader, 4);
+    cluster_tests::facts::add_member(cluster, leader, 4);
     cluster.applied(4, snapshot);
     cluster.fresh(&[1, 2, 3, 4]);
     assert_eq!(shown(4), before);

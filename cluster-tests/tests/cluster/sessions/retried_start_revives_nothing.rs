@@ -128,7 +128,7 @@ fn retried_start_revives_no_revoked_session() {
 
     let snapshot = crate::snapshot_and_purge(&cluster, &[1, 2, 3]);
     cluster.start(4);
-    crate::add_member(&cluster, leader, 4);
+    cluster_tests::facts::add_member(&cluster, leader, 4);
     cluster.applied(4, snapshot);
     cluster.fresh(&[1, 2, 3, 4]);
     judge(&[4, 1]);

@@ -77,7 +77,7 @@ fn few_voters_ends_with_the_third_voter() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("findings-voters", 1).spares(2));
     for spare in [2, 3] {
         cluster.start(spare);
-        crate::add_member(&cluster, 1, spare);
+        cluster_tests::facts::add_member(&cluster, 1, spare);
         finding_begins(&cluster, 1, "few_voters");
         let path = format!("/admin/v1/cluster/members/{spare}/promote");
         wait_for("the node votes", || {

@@ -29,9 +29,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
-    ("README.md", "export PATH=", "the test puts `curfew` on the PATH itself"),
+    (
+        "README.md",
+        "export PATH=",
+        "the test puts `curfew` on the PATH itself",
+    ),
     ("README.md", "browser --", "it is a drawing"),
-    
     (
         "docs/run/install.md",
         "cargo install",
