@@ -188,7 +188,7 @@ fn oauth_error(problem: &Problem, reader: ErrorRecipient, request_id: &str) -> S
         }),
         _ => serde_json::to_string(&error),
     };
-    text.expect("texts always serialise")
+    text.expect("strings always serialize")
 }
 
 #[cfg(test)]

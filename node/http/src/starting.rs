@@ -87,7 +87,7 @@ impl Starting {
                 let problem = Problem::new(
                     Kind::NodeStale,
                     format!(
-                        "this node is starting ({}); ask another node, or retry",
+                        "this node is starting ({}); retry, or use another node",
                         self.progress
                     ),
                 );

@@ -478,7 +478,7 @@ fn replacement_refuses_no_client_until_the_retirement() {
     let new = second.ca();
     assert_ne!(new, old);
     second.refuses(&["ca", "add"], "The next step is `curfew ca activate`");
-    second.refuses(&["ca", "retire", "--yes"], "does not sign yet");
+    second.refuses(&["ca", "retire", "--yes"], "has not been activated yet");
 
     third.kill();
     wait_until("two nodes have a leader", || {

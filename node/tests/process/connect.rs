@@ -112,7 +112,7 @@ fn joined_node_inherits_and_keeps_redis() {
     assert_eq!(shop["REDIS_SENTINELS"], sentinels);
     assert_eq!(shop["CURFEW_URL"].split(',').count(), 2, "{lines}");
     assert!(
-        notes.contains("nodes 1, 2: a loopback") && notes.contains("and has 2"),
+        notes.contains("nodes 1, 2: a loopback") && notes.contains("but has 2"),
         "{notes}"
     );
     let (password, address) = shop["REDIS_URL"]
@@ -129,7 +129,7 @@ fn joined_node_inherits_and_keeps_redis() {
 
     drop(second);
     let [_, notes] = ask("applications show shop");
-    assert!(notes.contains("node 2: no answer"), "{notes}");
+    assert!(notes.contains("node 2: not responding"), "{notes}");
     assert!(second_node("serve").listener("sentinel").is_some());
     assert_eq!(
         second_node("serve --redis=false").listener("sentinel"),

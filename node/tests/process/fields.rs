@@ -59,12 +59,12 @@ fn commands_lead_from_unseen_users_to_a_logout() {
     import(account);
     // The revoked session counts until the leader has written its end.
     wait_until("only the record counts", || {
-        run("cluster status").contains("the policy will end 1 session")
+        run("cluster status").contains("the policy will expire 1 session")
     });
     let [printed, noted] = output_of("applications fields shop --plain account:* --yes");
     assert!(
         noted.contains("plain values: 1\nOf these, 1 have a user"),
         "{noted}"
     );
-    assert!(printed.contains("1 plain value"), "{printed}");
+    assert!(printed.contains("1 non-session key"), "{printed}");
 }

@@ -38,7 +38,7 @@ fn console_finds_and_keeps_its_place() {
     sign_in(
         &browser,
         cluster.root_key(),
-        "Healthy: 1 of 1 node, none may fail",
+        "Healthy: 1 of 1 node, failure tolerance 0",
     );
 
     finds_everything(&browser, &client);

@@ -182,11 +182,15 @@ fn receipt_is_drawn_while_it_arrives() {
 }
 
 fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
-    view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
+    view(
+        browser,
+        "cluster",
+        "Healthy: 3 of 3 nodes, failure tolerance 1",
+    );
     cluster.cut_off(1);
-    browser.sees("Node 1 is cut off since");
-    browser.sees("nodes 2 and 3 do not answer");
-    browser.sees("Start node 2 again");
+    browser.sees("Node 1 has been without a quorum since");
+    browser.sees("nodes 2 and 3 are not responding");
+    browser.sees("Restart node 2");
     browser.sees("Out of date");
     let page = browser.run("return document.querySelector('main').textContent");
     let page = page.as_str().expect("a text");
@@ -201,7 +205,7 @@ fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
     Looks::load().check(browser, "a node that is cut off");
 
     browser.reload();
-    browser.sees("Node 1 is cut off since");
+    browser.sees("Node 1 has been without a quorum since");
     browser.sees("You are on node 1");
     let has_form = "return document.querySelector('.signin') !== null";
     assert_eq!(browser.run(has_form), json!(false));

@@ -100,7 +100,7 @@ fn console_shows_and_ends_sessions() {
     sign_in(
         &browser,
         cluster.root_key(),
-        "Healthy: 3 of 3 nodes, 1 may fail",
+        "Healthy: 3 of 3 nodes, failure tolerance 1",
     );
     browser.sees("You are on node 1");
 
@@ -283,8 +283,8 @@ fn marks_a_killed_node(browser: &Browser, looks: &Looks, cluster: &TestCluster) 
     looks.check(browser, "the cluster");
 
     view(browser, "overview", "Node 3 is down since");
-    browser.sees("Logins go on. One more failure would stop them.");
-    browser.sees("Start node 3 again");
+    browser.sees("Logins continue to work, but one more node failure would stop them.");
+    browser.sees("Restart node 3");
     looks.check(browser, "the overview with a node that is down");
     cluster.start(3);
     cluster.all_fresh();

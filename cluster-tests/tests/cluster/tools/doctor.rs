@@ -188,7 +188,7 @@ fn one_node_reports_on_all() {
             Err(said)
         }
     });
-    let silent = format!("nodes {} and {} do not answer", dead[0], dead[1]);
+    let silent = format!("nodes {} and {} are not responding", dead[0], dead[1]);
     assert!(
         said.contains(&silent) && said.contains("curfew recover quorum"),
         "{said}"
@@ -235,7 +235,7 @@ fn closed_port_is_found_until_it_opens() {
     cluster.start(closed);
     wait_until("the node says that it is not reached", || {
         let said = said_by(&curfew(DOCTOR, &beside(&cluster, closed)));
-        (said.contains("is not reached at its address") && said.contains("node_not_reached"))
+        (said.contains("is not reachable at its address") && said.contains("node_not_reached"))
             .then_some(())
             .ok_or(said)
     });

@@ -12,7 +12,7 @@ const PATIENCE_MS: u64 = 1_050;
 /// A node writes a part every 4 seconds, milliseconds.
 const LAG_MAX_MS: u64 = 15_000;
 const MAKE_ONE: &str =
-    "Check the place where the backups go. `curfew backup --out FILE` makes one now.";
+    "Check the backup destination. To create a backup now, run `curfew backup --out FILE`.";
 
 pub(super) struct Backups<'a> {
     pub(super) members: &'a [MemberStatus],
@@ -26,20 +26,26 @@ impl Backups<'_> {
             let (id, backups) = (member.node_id, member.backups.as_ref()?);
             let at = backups.failed_at.filter(|at| Some(*at) > backups.last_at)?;
             let why = backups.failure.as_ref().filter(|_| has_details);
-            let title = format!("The backup of node {id} failed at {at}");
+            let title = format!("The backup on node {id} failed at {at}");
             let finding = Check::BackupFailed
-                .found(title, "Logins go on. The node tries again.")
+                .found(
+                    title,
+                    "Logins continue to work. The node will retry the backup.",
+                )
                 .in_short("Backup failed")
                 .step(why.map_or(SEE_STATUS.to_owned(), |why| {
-                    format!("Node {id} says: {why}.")
+                    format!("Node {id} reports: {why}.")
                 }));
             Some(finding.step(MAKE_ONE))
         });
         let is_late = |at: &Moment| self.every_seconds().is_some() && self.is_old(*at);
         let late = self.newest().filter(is_late).map(|at| {
             Check::BackupLate
-                .found(format!("There is no backup since {at}"), "Logins go on.")
-                .in_short("Backup is late")
+                .found(
+                    format!("No backup has been created since {at}"),
+                    "Logins continue to work.",
+                )
+                .in_short("Backup is overdue")
                 .step(MAKE_ONE)
         });
         let parts = self.members.iter();
@@ -57,34 +63,34 @@ impl Backups<'_> {
         let lags = member.fresh == Some(true) && self.now.ms_since(parts.until) > LAG_MAX_MS;
         let lag = lags.then(|| {
             let title = format!(
-                "The backup of node {id} lacks the logouts since {}",
+                "The backup of node {id} is missing the logouts since {}",
                 parts.until
             );
             let why = match &parts.failure {
                 Some(_) if !has_details => SEE_STATUS.to_owned(),
-                Some(why) => format!("Node {id} says: {why}."),
-                None => "Its backup directory or bucket answers slowly, or not at all.".to_owned(),
+                Some(why) => format!("Node {id} reports: {why}."),
+                None => "The node's backup directory or bucket is slow or unresponsive.".to_owned(),
             };
             Check::BackupLags
                 .found(
                     title,
-                    "Logins go on. After a restore, later logouts would be undone.",
+                    "Logins continue to work, but a restore would undo later logouts.",
                 )
-                .in_short("Backup lags")
+                .in_short("Backup is lagging")
                 .step(format!(
-                    "{why} Repair that place. The node then catches up by itself."
+                    "{why} Fix the backup destination, and the node will catch up automatically."
                 ))
         });
         let gap = parts.has_gap.then(|| {
             let title =
-                format!("Logouts since the newest backup are missing where node {id} stores it");
+                format!("Some logouts since the latest backup are missing from the backup destination of node {id}");
             Check::BackupGap
                 .found(
                     title,
-                    "Logins go on. A restore could not keep the sessions.",
+                    "Logins continue to work, but a restore could not preserve sessions.",
                 )
                 .in_short("Backup has a gap")
-                .step("Wait: the node makes a new backup by itself. Its log says why that fails.")
+                .step("Wait for the node to create a new backup automatically. If that fails, check the node's log for the reason.")
         });
         lag.into_iter().chain(gap).collect()
     }
@@ -92,13 +98,15 @@ impl Backups<'_> {
     /// Whether the cluster has backups at all.
     pub(super) fn provision(&self) -> Option<Finding> {
         if let Some(at) = self.newest().filter(|at| !self.is_old(*at)) {
-            return Some(Check::BackupMade.found(format!("The last backup is from {at}"), ""));
+            return Some(
+                Check::BackupMade.found(format!("The latest backup was created at {at}"), ""),
+            );
         }
         self.every_seconds().is_none().then(|| {
             let title =
-                "No node that answers has a schedule for backups, or has made one in the last day";
+                "No reachable node has a backup schedule or has created a backup in the last day";
             let effect =
-                "If all disks are lost, so are the API keys, the applications and the policy.";
+                "If all disks are lost, the API keys, applications, and policy are lost too.";
             Check::BackupMissing.found(title, effect).step(SET_BACKUP)
         })
     }

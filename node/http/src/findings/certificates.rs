@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const LAST_PART: u64 = 4;
 /// The listener that applications do not use.
 const FOR_OPERATORS: &str = "admin";
-const WHEN_ISSUED: &str = "the node issues one when its cluster has a leader and a CA";
+const WHEN_ISSUED: &str = "the node issues one once its cluster has a leader and a CA";
 
 /// Why clients refuse a certificate, or will soon.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ pub(crate) fn why_unusable(
             _ if listener == FOR_OPERATORS => None,
             Some(Doubt::Missing) => Some(format!("{listener} has no certificate yet: {WHEN_ISSUED}")),
             Some(Doubt::Expired(at)) => Some(format!(
-                "the certificate of {listener} expired at {at}, and clients refuse it: replace the certificate"
+                "the {listener} certificate expired at {at}, so clients reject it: replace the certificate"
             )),
             _ => None,
         })
@@ -79,17 +79,18 @@ fn finding(id: NodeId, listeners: &[&str], doubt: Doubt) -> Finding {
         [FOR_OPERATORS] => "browsers and Prometheus",
         _ => "applications",
     };
-    let refused = format!("Node {id} is closed to {clients}, because they refuse it.");
+    let refused =
+        format!("Node {id} is unavailable to {clients} because they reject its certificate.");
     let finding = match doubt {
         Doubt::Missing => {
             return Check::CertificateMissing
                 .found(
-                    format!("{which} is not issued yet"),
-                    format!("Node {id} is closed to {clients}."),
+                    format!("{which} has not been issued yet"),
+                    format!("Node {id} is unavailable to {clients}."),
                 )
                 .in_short("No certificate")
                 .step(format!(
-                    "Wait a moment: {WHEN_ISSUED}. Else look for the reason in its log."
+                    "Wait a moment: {WHEN_ISSUED}. If the problem persists, check the node's log."
                 ));
         }
         Doubt::Expired(at) => Check::CertificateExpired
@@ -98,17 +99,17 @@ fn finding(id: NodeId, listeners: &[&str], doubt: Doubt) -> Finding {
         Doubt::NotYetValid(from) => Check::CertificateNotYetValid
             .found(format!("{which} is not valid before {from}"), refused)
             .in_short("Certificate not yet valid")
-            .step("Check the clocks of the nodes, and of the machine that made the certificate."),
+            .step("Check the clocks on the nodes and on the machine that issued the certificate."),
         Doubt::Expires(at) => Check::CertificateExpires
             .found(
                 format!("{which} expires at {at}"),
-                format!("From then on, {clients} cannot connect to node {id}."),
+                format!("After that, {clients} will be unable to connect to node {id}."),
             )
-            .in_short("Certificate expires"),
+            .in_short("Certificate expires soon"),
     };
     finding
         .step(format!(
-            "Replace the certificate files on the machine of node {id}. The node needs no restart."
+            "Replace the certificate files on node {id}. You don't need to restart the node."
         ))
-        .step("If you have done that, or the cluster's CA gives the certificate, look for the reason in the node's log.")
+        .step("If you have already replaced them, or if the cluster's CA issues the certificate, check the node's log for the cause.")
 }

@@ -10,7 +10,7 @@ use curfew_model::domain::{Moment, NodeId, NodeTiming};
 
 /// With fewer voters, no node may fail.
 const VOTERS_MIN: usize = 3;
-const ONE_ADDRESS: &str = " But an application that has only the Redis address of a node that is down has no sessions. Give it the Sentinels.";
+const ONE_ADDRESS: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
 /// What the checks of a cluster look at.
 pub(crate) struct CheckedCluster<'a> {
@@ -81,8 +81,8 @@ impl CheckedCluster<'_> {
         let few = (voters < VOTERS_MIN).then(|| {
             let title = format!("The cluster has only {}", count(voters, "voter"));
             Check::FewVoters
-                .found(title, "Logins stop when one machine fails.")
-                .step("Add nodes until there are three: `curfew cluster invite`.")
+                .found(title, "Logins will stop if one machine fails.")
+                .step("Add nodes with `curfew cluster invite` until the cluster has three voters.")
         });
         few.into_iter().chain(self.backups().provision()).collect()
     }
@@ -92,8 +92,8 @@ impl CheckedCluster<'_> {
         let why = self.status.waiting_for.as_deref();
         Check::NotFormed
             .found(
-                format!("Node {id} belongs to no cluster yet"),
-                "It accepts no login and no session.",
+                format!("Node {id} has not joined a cluster yet"),
+                "The node can't accept logins or validate sessions.",
             )
             .in_short("No cluster")
             .step(self.says(id, why.unwrap_or("wait a moment")))
@@ -103,7 +103,7 @@ impl CheckedCluster<'_> {
         let id = self.status.node_id;
         let title = format!("Node {id} has stopped serving");
         Check::NodeNotReady
-            .found(title, "It accepts no login and no session.")
+            .found(title, "The node can't accept logins or validate sessions.")
             .in_short("Stopped")
             .step(self.says(id, why))
     }
@@ -125,16 +125,17 @@ impl CheckedCluster<'_> {
         let staleness_ms = self.status.node.freshness.staleness_ms;
         // `u64::MAX`: the node has not been fresh since it started.
         let began = self.now.0.checked_sub(staleness_ms).map(Moment);
-        let silent = nodes_with(&self.ids(|it| !answers(it)), "does", "do").to_lowercase();
-        let effect = "It does not reach a majority of the nodes, so it accepts no login and no session. Logins go on \
-                      only if a majority of the nodes reach each other.";
+        let silent = nodes_with(&self.ids(|it| !answers(it)), "is", "are").to_lowercase();
+        let effect = "The node can't reach a quorum, so it can't accept logins or validate \
+                      sessions. Logins continue to work elsewhere only if a majority of the nodes \
+                      can reach each other.";
         Check::NoMajority
-            .found(format!("Node {id} is cut off{}: {silent} not answer", since(began)), effect)
-            .in_short("Cut off")
+            .found(format!("Node {id} has been without a quorum{}: {silent} not responding", since(began)), effect)
+            .in_short("No quorum")
             .steps(self.own_refusals())
             .steps(self.restarts())
-            .step("If these nodes run, ask one of them: `curfew doctor` on its machine, or its console.")
-            .step("If a majority of the machines is lost for good, continue with `curfew recover quorum`.")
+            .step("If those nodes are running, check one of them: run `curfew doctor` on its machine, or open its console.")
+            .step("If a majority of the machines are permanently lost, run `curfew recover quorum`.")
     }
 
     /// Nodes that refuse each other look silent. Then neither a restart nor a recovery is the remedy.
@@ -143,19 +144,19 @@ impl CheckedCluster<'_> {
         let own = self.status.members.iter().find(|it| it.node_id == id)?;
         let why = failure(own, "peers")?;
         Some(format!(
-            "First repair its connection to the nodes that run. {}",
+            "First, fix this node's connection to the nodes that are running. {}",
             self.says(id, why)
         ))
     }
 
     fn no_leader(&self) -> Finding {
-        let title = format!("Node {} reaches no leader", self.status.node_id);
-        let effect = "Logins and logouts on this node wait until the nodes have elected one. That normally takes a few seconds.";
+        let title = format!("Node {} cannot reach a leader", self.status.node_id);
+        let effect = "Logins and logouts on this node are delayed until a leader is elected, which normally takes a few seconds.";
         Check::NoLeader
             .found(title, effect)
             .in_short("No leader")
             .steps(self.restarts())
-            .step("If it takes longer, look at the network between the nodes, and at their logs.")
+            .step("If the election takes longer, check the network between the nodes, and check their logs.")
     }
 
     fn down(&self, spare: usize) -> Option<Finding> {
@@ -166,8 +167,11 @@ impl CheckedCluster<'_> {
         let silent = self.status.members.iter().filter(|it| !answers(it));
         let first = silent.filter_map(|it| it.unreachable_since).min();
         let mut effect = match spare {
-            0 => "Logins go on. One more failure would stop them.".to_owned(),
-            _ => format!("Logins go on. {} may fail.", count(spare, "more node")),
+            0 => "Logins continue to work, but one more node failure would stop them.".to_owned(),
+            _ => format!(
+                "Logins continue to work. The cluster can tolerate {}.",
+                count(spare, "more node failure")
+            ),
         };
         if self.has_stored_sessions {
             effect.push_str(ONE_ADDRESS);
@@ -176,7 +180,7 @@ impl CheckedCluster<'_> {
         let met_another = |it: &MemberStatus| failure(it, "one_cluster").is_some();
         if self.status.members.iter().any(met_another) {
             // Once that node is removed, neither cluster would notice the other one.
-            let step = "It may run in another cluster. Do not remove it before you have followed `other_cluster_runs`.";
+            let step = "The node may be running in another cluster. Resolve `other_cluster_runs` before you remove it.";
             let finding = Check::NodeDown.found(format!("{summary}{}", since(first)), effect);
             return Some(finding.in_short(summary).step(step));
         }
@@ -185,10 +189,12 @@ impl CheckedCluster<'_> {
             .in_short(summary)
             .steps(self.restarts())
             .step(format!(
-                "If its machine or its disk is lost for good, run `curfew cluster remove {}`, and let a new node join.",
+                "If the node's machine or disk is permanently lost, run `curfew cluster remove {}` and add a new node.",
                 ids[0]
             ));
-        Some(finding.steps((spare == 0).then(|| "Restart no other node meanwhile.".to_owned())))
+        Some(finding.steps(
+            (spare == 0).then(|| "Don't restart any other node in the meantime.".to_owned()),
+        ))
     }
 
     /// A step for each member that does not answer.
@@ -200,7 +206,7 @@ impl CheckedCluster<'_> {
                 false => "it".to_owned(),
             };
             format!(
-                "Start node {} again, or repair the network to {place}. It catches up by itself.",
+                "Restart node {}, or restore the network connection to {place}. The node will catch up automatically.",
                 member.node_id
             )
         })
@@ -209,10 +215,10 @@ impl CheckedCluster<'_> {
     fn behind(&self) -> Option<Finding> {
         let ids = self.ids(|it| it.fresh == Some(false));
         (!ids.is_empty()).then(|| {
-            let effect = "A node accepts no session until it has caught up. Logins go on at the other nodes.";
+            let effect = "A node can't validate sessions until it has caught up. Logins continue to work on the other nodes.";
             Check::NodeBehind
                 .found(format!("{} behind", nodes_with(&ids, "is", "are")), effect)
-                .step("Wait a minute if the node has just started. Else look at its disk, its network and its log.")
+                .step("If the node has just started, wait a minute. Otherwise, check its disk, network, and log.")
         })
     }
 
@@ -228,66 +234,71 @@ impl CheckedCluster<'_> {
         self.are_all_disks_full().then(|| {
             let effect = "New logins fail. Existing sessions and logouts still work.";
             Check::AllDisksFull
-                .found("The disk of every voter that answers is full", effect)
+                .found("Every reachable voter has a full disk", effect)
                 .in_short("Disk is full")
-                .step("Free some space on the disks with the data directories. The nodes need no restart.")
+                .step("Free some space on the disks that hold the data directories. You don't need to restart the nodes.")
         })
     }
 
     /// The conditions `fresh`, `leader` and `certificate` have findings of their own.
     fn conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
-        const NOT_READY: &str = "It is not ready for requests. Only other nodes can accept logins.";
-        const GO_ON: &str = "Logins go on.";
+        const NOT_READY: &str =
+            "The node is not ready to serve requests. Only the other nodes can accept logins.";
+        const GO_ON: &str = "Logins continue to work.";
         let id = member.node_id;
         let finding = |(name, why): (&String, &String)| {
             let (check, what, effect) = match name.as_str() {
                 // A node that has just joined gets the keys when it has caught up.
                 "keys" if member.fresh == Some(false) => return None,
-                "keys" => (Check::NodeNotReady, "lacks the signing keys", NOT_READY),
+                "keys" => (
+                    Check::NodeNotReady,
+                    "does not have the signing keys",
+                    NOT_READY,
+                ),
                 "data" => (
                     Check::NodeNotReady,
-                    "has data that does not fit the cluster",
+                    "has data that is inconsistent with the cluster",
                     NOT_READY,
                 ),
                 "clock" if lacks_the_time(member) => (
                     Check::NodeNotReady,
-                    "does not know the time",
-                    "Until it does, it accepts no login, no session and no logout.",
+                    "cannot determine the time",
+                    "Until it can, the node can't process logins or logouts or validate sessions.",
                 ),
-                "clock" => (Check::ClockWrong, "has a clock that is in doubt", GO_ON),
-                "serving" => (Check::NodeStopping, "shuts down", NOT_READY),
+                "clock" => (Check::ClockWrong, "has an unreliable clock", GO_ON),
+                "serving" => (Check::NodeStopping, "is shutting down", NOT_READY),
                 "peers" => (
                     Check::NodeNotReached,
-                    "cannot work with another node",
-                    "Fewer nodes may fail.",
+                    "cannot communicate with another node",
+                    "The cluster can tolerate fewer node failures.",
                 ),
                 "address" => (
                     Check::NodeNotReached,
-                    "is not reached at its address",
-                    "Fewer nodes may fail.",
+                    "is not reachable at its address",
+                    "The cluster can tolerate fewer node failures.",
                 ),
                 "one_cluster" => (
                     Check::OtherClusterRuns,
-                    "has met another cluster with the same secret",
+                    "has detected another cluster with the same secret",
                     "A session that is revoked in one cluster stays active in the other.",
                 ),
                 "tasks" => (
                     Check::TasksDisabled,
-                    "does not run some periodic tasks",
-                    "Logins go on, but the work of these tasks is not done.",
+                    "has some periodic tasks disabled",
+                    "Logins continue to work, but the disabled tasks don't run.",
                 ),
                 "disk" if self.are_all_disks_full() => return None,
                 "disk" => (
                     Check::DiskFull,
                     "has a full disk",
-                    "Logins go on while a majority of the nodes can write.",
+                    "Logins continue to work as long as a majority of the nodes can write.",
                 ),
                 _ => return None,
             };
             let finding = check.found(format!("Node {id} {what}"), effect);
             let finding = finding.in_short(format!("Node {id} needs attention"));
             let same_secret = why.contains("cluster secret").then(|| {
-                "Restart the node whose secret differs, with the cluster secret of the other members.".to_owned()
+                "Restart the node that has a different secret, using the cluster secret of the other members.".to_owned()
             });
             Some(
                 finding
@@ -309,7 +320,7 @@ impl CheckedCluster<'_> {
         let ids = self.ids(|it| it.health.as_ref().is_some_and(differs));
         (!ids.is_empty()).then(|| {
             let nodes = nodes_with(&ids, "has", "have");
-            format!("{nodes} another `node.disabled_tasks`. While the bug exists, each node needs the same.")
+            format!("{nodes} a different `node.disabled_tasks` setting. Use the same value on every node until the bug is fixed.")
         })
     }
 
@@ -319,11 +330,12 @@ impl CheckedCluster<'_> {
         let ids = self.ids(|it| it.fresh.is_some() && earlier.contains(&it.node_id));
         (!ids.is_empty()).then(|| {
             let title = format!("{} an earlier release", nodes_with(&ids, "runs", "run"));
-            let effect = "The cluster uses new features when all members know them. These checks do not see the \
-                          certificates, the disk and the clock of such a node.";
+            let effect = "New features are enabled once all members support them. These checks \
+                          don't cover the certificates, disk, or clock of a node that runs an \
+                          earlier release.";
             Check::UpgradeUnfinished
                 .found(title, effect)
-                .in_short("Upgrade is unfinished")
+                .in_short("Upgrade is incomplete")
                 .step("Finish the upgrade, one node at a time.")
         })
     }
@@ -336,32 +348,36 @@ impl CheckedCluster<'_> {
             let enough_ms = needed_ms.next_multiple_of(500);
             let id = self.status.node_id;
             let title = format!(
-                "Node {id} is too far from a voter to follow a new leader within `max_staleness`"
+                "Node {id} has too much latency to a voter to follow a new leader within `max_staleness`"
             );
-            let effect = "Everything works now. When the leader changes, this node and its verifiers may \
-                          answer 503 for some seconds. No revoked session is accepted.";
+            let effect = "Everything is working now, but during a leader failover, this node and \
+                          its verifiers may return 503 for a few seconds. Revoked sessions are \
+                          still rejected.";
             Check::LeaderChangeTooSlow
                 .found(title, effect)
                 .in_short("Failover is slow")
                 .step(format!(
-                    "To avoid these errors, run `curfew policy set max_staleness_ms={enough_ms}`. During a \
-                     fault, a revocation may then take that long."
+                    "To avoid these errors, run `curfew policy set max_staleness_ms={enough_ms}`. \
+                     During a failure, a revocation may then take that long to propagate."
                 ))
-                .step("Or keep the nodes closer together. A far learner delays only itself.")
+                .step("Alternatively, move the nodes closer together. A distant learner delays only itself.")
         })
     }
 
     fn healthy(&self) -> Finding {
         let members = self.status.members.len();
         let (spare, effect) = match self.status.failure_tolerance {
-            Some(spare @ 1..) => (spare.to_string(), "Every node answers and is up to date."),
+            Some(spare @ 1..) => (
+                spare.to_string(),
+                "Every node is responding and up to date.",
+            ),
             _ => (
-                "none".to_owned(),
-                "Logins and logouts work. With three nodes that vote, they would also work while one is down.",
+                "0".to_owned(),
+                "Logins and logouts work. With three voters, they would also keep working if one node failed.",
             ),
         };
         let title = format!(
-            "Healthy: {members} of {}, {spare} may fail",
+            "Healthy: {members} of {}, failure tolerance {spare}",
             count(members, "node")
         );
         Check::Healthy.found(title, effect).in_short("Healthy")
@@ -369,7 +385,7 @@ impl CheckedCluster<'_> {
 
     fn says(&self, id: NodeId, text: &str) -> String {
         match self.has_details {
-            true => format!("Node {id} says: {text}."),
+            true => format!("Node {id} reports: {text}."),
             false => SEE_STATUS.to_owned(),
         }
     }
@@ -402,17 +418,17 @@ fn disk_filling(id: NodeId, seconds: u64) -> Finding {
         hours @ 2..48 => count(hours, "hour"),
         hours => count(hours / 24, "day"),
     };
-    let title = format!("At its present pace, the disk of node {id} is full in {time}");
+    let title = format!("At the current rate, the disk on node {id} will be full in {time}");
     Check::DiskFilling
-        .found(title, "Logins stop if the disks of the other nodes fill too.")
-        .in_short("Disk is filling")
-        .step("Find what grows on the file system of its data directory, with `du`. Free some space, or enlarge the disk.")
+        .found(title, "Logins will stop if the disks on the other nodes also fill up.")
+        .in_short("Disk is filling up")
+        .step("Use `du` to find what is growing on the file system that holds the data directory. Free some space, or expand the disk.")
 }
 
 fn few_places(places: u64) -> Finding {
     let finding = match usize::try_from(places).unwrap_or(usize::MAX) {
         0 => Check::SessionsFull.found(
-            "The sessions have reached `sessions_max`",
+            "The cluster has reached `sessions_max`",
             "New logins fail. Existing sessions and logouts still work.",
         ),
         places => Check::SessionsAlmostFull.found(
@@ -420,12 +436,13 @@ fn few_places(places: u64) -> Finding {
                 "`sessions_max` leaves room for only {}",
                 count(places, "more login")
             ),
-            "When that room is used up, new logins fail.",
+            "Once the limit is reached, new logins will fail.",
         ),
     };
     finding.in_short("Too many sessions").step(
-        "Raise the limit: `curfew policy set sessions_max=N`. An ended session counts for another \
-         minute, and one from the Redis address for an hour.",
+        "Raise the limit with `curfew policy set sessions_max=N`. An ended session counts toward \
+         the limit for one more minute, or for an hour if it was stored through the \
+         Redis-compatible endpoint.",
     )
 }
 

@@ -61,10 +61,13 @@ impl CheckedLogouts<'_> {
         let error = error(&added.attempts).or_else(|| self.refused_token(added))?;
         let title = format!("The provider `{}` has an error", added.provider.name);
         let finding = Check::ProviderFailing
-            .found(title, "A logout at the provider may have ended no session.")
-            .in_short("A provider fails")
+            .found(
+                title,
+                "A logout at the provider may not have revoked any sessions.",
+            )
+            .in_short("A provider is failing")
             .step(if self.has_details { &error } else { SEE_STATUS });
-        Some(finding.step("Correct that, then have the provider send another logout or signal."))
+        Some(finding.step("Fix the error, then have the provider send another logout or signal."))
     }
 
     /// A refusal that no accepted token of its kind has followed. The providers of an application share
@@ -90,7 +93,7 @@ impl CheckedLogouts<'_> {
         let last = own.filter(is_open).max_by_key(|it| it.last_at)?;
         let (at, kind, error) = (last.last_at, last.kind.name(), &last.last_error);
         Some(format!(
-            "At {at}, a {kind} for `{application}` got this response: {error}."
+            "At {at}, a {kind} for `{application}` was rejected: {error}."
         ))
     }
 
@@ -99,16 +102,16 @@ impl CheckedLogouts<'_> {
         let has_logins =
             self.state.linked_sessions(provider) > 0 || has_unlinked && provider.sub_is_user;
         (has_logins && added.awaits_logout()).then(|| {
-            let title = format!("No logout has arrived yet from the provider `{}`", provider.name);
+            let title = format!("No logout has been received yet from the provider `{}`", provider.name);
             Check::ProviderUntried
                 .found(title, STAYS_IN)
-                .in_short("A provider is untried")
-                .step("Log in to the application, then log out on the provider's own page. This finding ends when that logout arrives.")
+                .in_short("A provider is untested")
+                .step("Log in to the application, then log out on the provider's own page. This finding clears when Curfew receives that logout.")
                 .step(format!(
-                    "If it stays, open the client `{}` at the provider. Its back-channel logout URL must be the one that `curfew providers list` shows. In Keycloak, switch \"Front channel logout\" off.",
+                    "If the finding persists, open the client `{}` at the provider. Its back-channel logout URL must match the one shown by `curfew providers list`. In Keycloak, turn off \"Front channel logout\".",
                     provider.client_id
                 ))
-                .step("Then look at the provider's log. It must reach that URL, and trust its certificate.")
+                .step("Then check the provider's log. The provider must be able to reach that URL and must trust its certificate.")
         })
     }
 
@@ -119,7 +122,7 @@ impl CheckedLogouts<'_> {
         let has_no_link = self.state.linked_sessions(provider) == 0;
         let title = match added.missed_at {
             Some(at) if has_no_link || self.now.ms_since(at) < REPORTED_MS => format!(
-                "The last logout at `{name}` ended nothing, and `{application}` has logins without a link"
+                "The last logout at `{name}` revoked nothing, and `{application}` has unlinked logins"
             ),
             None if has_no_link && added.awaits_logout() && !provider.sub_is_user => {
                 format!("No login of `{application}` is linked to the provider `{name}`")
@@ -128,10 +131,10 @@ impl CheckedLogouts<'_> {
         };
         let finding = Check::LoginsUnlinked
             .found(title, STAYS_IN)
-            .in_short("Logins lack a link")
-            .step("The application must give Curfew the ID token of each login: as `id_token` of the login, or inside the stored session. mozilla-django-oidc needs `OIDC_STORE_ID_TOKEN = True`, and django-allauth a recent version.")
-            .step(format!("If it stores the token, `curfew applications fields {application}` says why that is not linked."))
-            .step("Then log in again, and log out on the provider's own page. This finding ends when that ends a session.");
+            .in_short("Logins are unlinked")
+            .step("The application must pass each login's ID token to Curfew, either as `id_token` when it creates the session or inside the stored session. mozilla-django-oidc requires `OIDC_STORE_ID_TOKEN = True`, and django-allauth must be a recent version.")
+            .step(format!("If the application already stores the token, run `curfew applications fields {application}` to see why it isn't linked."))
+            .step("Then log in again, and log out on the provider's own page. This finding clears when that logout revokes a session.");
         Some(finding)
     }
 
@@ -139,12 +142,12 @@ impl CheckedLogouts<'_> {
         let provider = &added.provider;
         let (name, application) = (&provider.name, &provider.application);
         (added.has_only_missed() && self.state.linked_sessions(provider) == 0).then(|| {
-            let title = format!("Logouts arrive from `{name}`, but Curfew sees no login of `{application}`");
+            let title = format!("Logouts are arriving from `{name}`, but Curfew has no logins for `{application}`");
             Check::LoginsMissing
                 .found(title, STAYS_IN)
                 .in_short("Logins are missing")
-                .step(format!("Each instance must keep its sessions in Curfew, with the variables of `{application}`. Django needs `SESSION_ENGINE` and `SESSION_CACHE_ALIAS`, and Spring needs `spring-session-data-redis`."))
-                .step("Then log in again, and log out on the provider's own page. This finding ends when that ends a session.")
+                .step(format!("Every instance must store its sessions in Curfew, using the environment variables for `{application}`. Django requires `SESSION_ENGINE` and `SESSION_CACHE_ALIAS`, and Spring requires `spring-session-data-redis`."))
+                .step("Then log in again, and log out on the provider's own page. This finding clears when that logout revokes a session.")
         })
     }
 
@@ -157,12 +160,12 @@ impl CheckedLogouts<'_> {
         // In place of a loopback issuer, the printed URL has the address of a node.
         let is_replaced = named.is_none() && authority(url).is_some_and(|it| is_loopback(&it));
         (is_replaced || only_node_at(url, addresses).is_some()).then(|| {
-            let title = format!("The logout URL of `{}` leads to one node", added.provider.name);
+            let title = format!("The logout URL of `{}` points to a single node", added.provider.name);
             Check::ProviderAtOneNode
-                .found(title, "While that node is down, logouts are lost. Most providers send each logout once.")
+                .found(title, "Logouts are lost while that node is down, because most providers send each logout only once.")
                 .in_short("Logouts depend on one node")
-                .step("Run a proxy before all nodes, next to the provider. Curfew ships `configs/proxies/logouts-haproxy.cfg` for that.")
-                .step("Run `curfew providers add` again, with all its options and `--cluster-url URL_OF_THE_PROXY`.")
+                .step("Run a proxy in front of all nodes, close to the provider. `configs/proxies/logouts-haproxy.cfg` contains a configuration for this.")
+                .step("Run `curfew providers add` again with all of the existing options, plus `--cluster-url URL_OF_THE_PROXY`.")
                 .step("Enter the new logout URL at the provider.")
         })
     }
@@ -179,12 +182,12 @@ impl CheckedLogouts<'_> {
         let (id, failed) = all.max_by_key(|(_, it)| it.last_at)?;
         (failed.last_at > since && self.now.ms_since(failed.last_at) < REPORTED_MS).then(|| {
             let handshakes = count(usize::try_from(failed.count).unwrap_or(usize::MAX), "TLS handshake");
-            let last = format!("The last one was at {}, {}.", failed.last_at, failed.last_error);
+            let last = format!("The most recent failure was at {}, {}.", failed.last_at, failed.last_error);
             Check::HandshakesFailing
-                .found(format!("{handshakes} failed at node {id}"), "If that is your provider, its logouts do not arrive.")
-                .in_short("Handshakes fail")
+                .found(format!("{handshakes} failed on node {id}"), "If the client is your identity provider, its logouts are not reaching Curfew.")
+                .in_short("Handshakes are failing")
                 .step(if self.has_details { &last } else { SEE_STATUS })
-                .step("The provider or its proxy must use https, and trust the certificate. `curfew ca show --pem` prints the cluster's CA.")
+                .step("The provider or its proxy must use HTTPS and trust the certificate. To print the cluster's CA, run `curfew ca show --pem`.")
                 .step("Then log out once at each provider.")
         })
     }
@@ -221,11 +224,11 @@ fn signals_stopped(added: &AddedProvider) -> Option<Finding> {
         let (name, at) = (&added.provider.name, added.stream.issued_at);
         Check::SignalsStopped
             .found(
-                format!("The provider `{name}` stopped its stream of signals at {at}"),
-                "The sessions that its signals would end stay active.",
+                format!("The provider `{name}` stopped its Shared Signals stream at {at}"),
+                "Sessions that its signals would have revoked remain active.",
             )
-            .in_short("Signals are stopped")
-            .step("Enable the stream at the provider. This finding ends with its next signal.")
+            .in_short("Signals have stopped")
+            .step("Enable the stream at the provider. This finding clears when the next signal arrives.")
     })
 }
 
@@ -246,7 +249,7 @@ pub(crate) fn linking_command(state: &State, application: &str, token: &Unlinked
         .flat_map(|it| it.iter());
     match providers.find(|it| it.issuer == *issuer && it.client_id == *client_id) {
         Some(present) => format!(
-            "curfew providers add {} ITS_PRESENT_OPTIONS{field}",
+            "curfew providers add {} EXISTING_OPTIONS{field}",
             present.name
         ),
         None => format!(
@@ -257,12 +260,12 @@ pub(crate) fn linking_command(state: &State, application: &str, token: &Unlinked
 
 pub(crate) fn token_unlinked(state: &State, application: &str, token: &UnlinkedToken) -> Finding {
     let title = format!(
-        "{application}: logins have an ID token of {} that no provider links",
+        "{application}: logins contain an ID token from {} that isn't linked to any provider",
         token.issuer
     );
     Check::IdTokenUnlinked
         .found(title, STAYS_IN)
-        .step("Check that this is your provider, and that only a login sets the token.")
+        .step("Verify that this is your identity provider and that the token is set only at login.")
         .step(format!(
             "Run `{}`.",
             linking_command(state, application, token)
@@ -273,13 +276,13 @@ fn webhook(state: &State, webhook: &Webhook) -> Option<Finding> {
     let name = &webhook.name;
     let cause = match webhook.pause {
         _ if webhook.secrets.is_empty() => {
-            format!("Its secret was stolen. Run `curfew webhooks rotate {name}`.")
+            format!("The webhook's secret was compromised. Run `curfew webhooks rotate {name}`.")
         }
         Some(WebhookPause::Restored(())) => format!(
-            "The cluster was restored. Unless it is a copy for a test, run `curfew webhooks resume {name}`."
+            "The cluster was restored. Unless this is a test copy, run `curfew webhooks resume {name}`."
         ),
         Some(_) => format!(
-            "The receiver has responded with 410. Run `curfew webhooks resume {name}`, or remove it."
+            "The receiver returned 410. Run `curfew webhooks resume {name}`, or remove the webhook."
         ),
         None => error(&webhook.attempts)?,
     };
@@ -288,17 +291,17 @@ fn webhook(state: &State, webhook: &Webhook) -> Option<Finding> {
             "If the receiver needs a password or a header, run `curfew webhooks headers {name}`."
         ),
         format!(
-            "If it refuses one message, `curfew webhooks next {name}` shows that, and how to skip it."
+            "If the receiver rejects a particular message, run `curfew webhooks next {name}` to see the message and how to skip it."
         ),
     ];
     let effect = format!(
-        "Messages wait for four days. Waiting now: {}.",
+        "Messages are queued for up to four days. Currently queued: {}.",
         state.backlog(webhook).messages
     );
-    let title = format!("The webhook `{name}` delivers nothing");
+    let title = format!("The webhook `{name}` is not delivering messages");
     let finding = Check::WebhookFailing
         .found(title, effect)
-        .in_short("A webhook fails");
+        .in_short("A webhook is failing");
     Some(
         finding
             .step(cause)

@@ -32,7 +32,7 @@ impl Production<'_> {
 
     /// The finding for a cluster that lacks nothing, if all members have said so.
     pub(crate) fn ready(&self) -> Option<Finding> {
-        let title = "The cluster has what production needs: three voters, services, memory, and a checked backup that keeps the sessions";
+        let title = "The cluster is ready for production: it has three voters, supervised nodes, enough memory, and a verified backup that preserves sessions";
         (self.provisions().count() == self.members.len())
             .then(|| Check::ProductionReady.found(title, ""))
     }
@@ -42,14 +42,14 @@ impl Production<'_> {
         let title = format!("{} not run as a service", nodes_with(&ids, "does", "do"));
         let backup = match self.ids(|it| !it.is_supervised && it.parts.is_none()) {
             None => "`.",
-            Some(_) => " --backup PLACE`. That also gives it a backup.",
+            Some(_) => " --backup DESTINATION`. This also sets up backups.",
         };
         let finding = Check::ServiceMissing
-            .found(title, "After a crash or a reboot, such a node stays down.")
+            .found(title, "Without a service, a node stays down after a crash or reboot.")
             .step(format!(
-                "In the directory of each such node, one after the other, run `sudo curfew service install{backup}"
+                "On each affected node, one at a time, go to the node's directory and run `sudo curfew service install{backup}"
             ))
-            .step("If another program starts the node again, set `node.supervised = true` instead.");
+            .step("If another supervisor restarts the node, set `node.supervised = true` instead.");
         Some(finding)
     }
 
@@ -58,27 +58,29 @@ impl Production<'_> {
         let Some(writers) = self.ids(|it| it.parts.is_some()) else {
             let mut backups = self.members.iter().filter_map(|it| it.backups.as_ref());
             let has_backup = backups.any(|it| it.last_at.is_some() || it.every_seconds.is_some());
-            let title = "No node that answers stores the logouts with its backups";
-            let effect = "A restore ends all sessions, unless you run `curfew revocations export`.";
+            let title = "No reachable node stores the revocation log with its backups";
+            let effect =
+                "A restore revokes all sessions unless you run `curfew revocations export`.";
             return has_backup.then(|| {
                 let finding = Check::BackupEndsSessions.found(title, effect);
                 finding
                     .step(SET_BACKUP)
-                    .step("Remove `backup.revocations = false`, if the settings have it.")
+                    .step("If the configuration contains `backup.revocations = false`, remove that setting.")
             });
         };
         let elsewhere = self.ids(|it| it.parts.is_some() && !it.backs_up_to_own_disk);
         let finding = match elsewhere.as_deref() {
             None => {
                 let title = format!(
-                    "{} backups on the disk of the data",
+                    "{} backups on the same disk as the data",
                     nodes_with(&writers, "stores its", "store their")
                 );
-                Check::BackupOnOwnDisk.found(title, "If that disk is lost, so is the backup.")
+                Check::BackupOnOwnDisk
+                    .found(title, "If that disk is lost, the backups are lost too.")
             }
             Some([id]) if self.provisions().count() > 1 => Check::BackupOnOneNode.found(
-                format!("Only node {id} stores the logouts on another disk"),
-                "While it is down, no backup gets the logouts, and a restore would undo them.",
+                format!("Only node {id} stores the revocation log on a separate disk"),
+                "While that node is down, logouts are not backed up, so a restore would undo them.",
             ),
             Some(_) => return None,
         };
@@ -98,10 +100,10 @@ impl Production<'_> {
                 self.sessions_max,
                 gigabytes(needed)
             );
-            let effect = "With many sessions, the system would kill the node before the limit refuses a login.";
+            let effect = "As sessions accumulate, the node would run out of memory and be killed before reaching the limit.";
             let remedy = match self.limit_for(memory / 100 * PROPOSED_PERCENT) {
-                Some(limit) => format!("Run `curfew policy set sessions_max={limit}`, or give the machines more memory."),
-                None => "Give the machines more memory.".to_owned(),
+                Some(limit) => format!("Run `curfew policy set sessions_max={limit}`, or add memory to the machines."),
+                None => "Add memory to the machines.".to_owned(),
             };
             Check::MemoryShort.found(title, effect).step(remedy)
         })
@@ -126,9 +128,9 @@ impl Production<'_> {
             "{} the root API key in the data directory",
             nodes_with(&ids, "has", "have")
         );
-        let effect = "A thief of that disk has every right. And no backup can be restored without a copy of the cluster secret.";
+        let effect = "Anyone who can read this disk gains full admin access. You also need a copy of the cluster secret to restore a backup.";
         Some(Check::RootKeyInData.found(title, effect).step(
-            "On that machine, run `sudo curfew secret save --out FOLDER`. Keep the folder away from the nodes and the backups.",
+            "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups.",
         ))
     }
 

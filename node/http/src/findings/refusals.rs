@@ -31,21 +31,21 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
     let name = &last.application;
     let (why, remedy) = match last.kind {
         RefusalKind::Command => (
-            "that Curfew does not have for their keys",
-            format!("For a counter, name its keys: `curfew applications fields {name} --plain PATTERN`. Give lists, sets and channels a Redis of their own."),
+            "that Curfew does not support for the given keys",
+            format!("For counters, declare non-session keys with `curfew applications fields {name} --plain PATTERN`. Use a separate Redis server for lists, sets, and channels."),
         ),
         RefusalKind::Script => (
-            "with a script that Curfew does not know",
-            "Give the library that sends it a Redis of its own, or switch that feature off.".to_owned(),
+            "with an unsupported script",
+            "Use a separate Redis server for the library that sends the script, or disable that feature.".to_owned(),
         ),
         RefusalKind::Size => (
-            "because of their size",
-            "Raise the limit: `curfew policy set session_data_max_bytes=N`. Or store less in a session.".to_owned(),
+            "that exceeded the size limit",
+            "Raise the limit with `curfew policy set session_data_max_bytes=N`, or store less data in each session.".to_owned(),
         ),
-        RefusalKind::Quota => ("because a limit is reached", "Raise the limit that the error names.".to_owned()),
+        RefusalKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error.".to_owned()),
         RefusalKind::OldKey => (
-            "with a login under the key of an ended one",
-            format!("If the application keeps its session id at a login, these users cannot log in, or stay in without a session that a revocation could end. Give each login a new id, or run `curfew applications fields {name} --new-key-at-login=false`."),
+            "that saved a login under the key of an ended session",
+            format!("If the application keeps the same session ID at login, these users either can't log in or stay logged in without a session that can be revoked. Generate a new ID at each login, or run `curfew applications fields {name} --new-key-at-login=false`."),
         ),
         RefusalKind::Copy => {
             let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);
@@ -54,24 +54,24 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
         // The findings about providers have these.
         RefusalKind::Logout | RefusalKind::Signal => return None,
         RefusalKind::Right => (
-            "that its API key may not send",
-            "Give it the key of `curfew applications add`, and a prefix for its keys that no other application has.".to_owned(),
+            "that the API key does not permit",
+            "Configure the application with the API key from `curfew applications add` and with a key prefix that no other application uses.".to_owned(),
         ),
     };
     let commands = count(usize::try_from(sum).unwrap_or(usize::MAX), "Redis command");
-    let title = format!("`{name}` was refused {commands} {why}");
+    let title = format!("`{name}`: Curfew rejected {commands} {why}");
     let effect = format!(
-        "Pages may fail, or sessions may not be saved. The last one got this at {}: {}.",
+        "Pages may fail to load, or sessions may not be saved. The most recent error was at {}: {}.",
         last.last_at, last.last_error
     );
     let finding = Check::ApplicationRefused.found(title, effect);
-    Some(finding.in_short("An application is refused").step(remedy))
+    Some(finding.in_short("Redis commands are rejected").step(remedy))
 }
 
 pub(crate) fn copied_sessions(application: &str, title: String) -> Finding {
     Check::SessionsCopied
-        .found(title, "With the engine `cached_db`, Django serves a revoked session from its database. The user stays logged in.")
+        .found(title, "With the `cached_db` engine, Django serves a revoked session from its database, so the user stays logged in.")
         .in_short("Sessions outlive revocations")
         .step("Set `SESSION_ENGINE = \"django.contrib.sessions.backends.cache\"` on each instance. All users must then log in again.")
-        .step(format!("Run `curfew session revoke --application {application}`. This finding ends within a day."))
+        .step(format!("Run `curfew session revoke --application {application}`. This finding clears within a day."))
 }

@@ -141,14 +141,14 @@ fn backups(every_seconds: Option<u64>, last: u64, failed: Option<u64>) -> Option
 fn healthy_cluster_has_one_finding() {
     let found = verdict(|_| {});
     assert_eq!(names(&found), ["healthy"]);
-    assert_eq!(found[0].title, "Healthy: 3 of 3 nodes, 1 may fail");
+    assert_eq!(found[0].title, "Healthy: 3 of 3 nodes, failure tolerance 1");
 }
 
 #[test]
 fn node_without_cluster_says_what_it_awaits() {
     let found = verdict(|it| (it.cluster_id, it.waiting_for) = (None, Some("start node 2".into())));
     assert_eq!(names(&found), ["not_formed"]);
-    assert_eq!(found[0].remedy, ["Node 1 says: start node 2."]);
+    assert_eq!(found[0].remedy, ["Node 1 reports: start node 2."]);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn one_dead_node_is_a_warning() {
         "Node 3 is down since 2026-01-01T10:00:00.000Z"
     );
     assert!(found[0].remedy[0].contains("`10.0.0.3:7402`"));
-    assert!(found[0].effect.ends_with("Give it the Sentinels."));
+    assert!(found[0].effect.ends_with("use the Sentinels."));
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn two_dead_nodes_are_named() {
             it.leader = leader;
         });
         assert_eq!(names(&found), ["no_majority"]);
-        let title = "Node 1 is cut off since 2026-01-01T09:00:00.000Z: nodes 2 and 3 do not answer";
+        let title = "Node 1 has been without a quorum since 2026-01-01T09:00:00.000Z: nodes 2 and 3 are not responding";
         assert_eq!(found[0].title, title);
     }
 }
@@ -234,7 +234,7 @@ fn conditions_of_another_member_count() {
     ] {
         let found = verdict(|it| fail(it, 2, condition, why));
         assert_eq!(names(&found), [name]);
-        assert_eq!(found[0].remedy, [format!("Node 2 says: {why}.")]);
+        assert_eq!(found[0].remedy, [format!("Node 2 reports: {why}.")]);
     }
 }
 
@@ -264,10 +264,10 @@ fn members_that_run_a_disabled_task_are_named() {
     let found = disabled_on(&[1, 2]);
     assert_eq!(names(&found), ["tasks_disabled"; 2]);
     assert!(
-        found[1].remedy[1].starts_with("Node 3 has another"),
+        found[1].remedy[1].starts_with("Node 3 has a different"),
         "{found:?}"
     );
-    assert_eq!(disabled_on(&[1, 2, 3])[1].remedy, ["Node 2 says: off."]);
+    assert_eq!(disabled_on(&[1, 2, 3])[1].remedy, ["Node 2 reports: off."]);
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn filling_disk_says_when_it_is_full() {
         assert!(
             found[0]
                 .title
-                .ends_with(&format!("node 2 is full in {time}"))
+                .ends_with(&format!("node 2 will be full in {time}"))
         );
     }
 }

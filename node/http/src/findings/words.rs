@@ -4,11 +4,11 @@ use curfew_model::domain::Moment;
 use std::fmt::Display;
 
 /// Stands for a text that the caller may not see.
-pub(super) const SEE_STATUS: &str =
-    "For the reason, run `curfew cluster status` on a node's machine.";
+pub(super) const SEE_STATUS: &str = "For details, run `curfew cluster status` on a node's machine.";
 
-pub(super) const SET_BACKUP: &str = "On the machine of each node, run `sudo curfew service install --backup PLACE`. \
-    PLACE is a directory on another disk or machine, or `s3://bucket/prefix`. Without systemd, set `backup.directory`.";
+pub(super) const SET_BACKUP: &str = "On each node's machine, run `sudo curfew service install \
+    --backup DESTINATION`, where DESTINATION is a directory on another disk or machine, or \
+    `s3://bucket/prefix`. Without systemd, set `backup.directory`.";
 
 /// "2, 3 and 5".
 pub(super) fn listed(parts: &[impl Display]) -> String {

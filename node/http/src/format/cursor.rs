@@ -32,7 +32,8 @@ pub(crate) fn write(list: List, index: LogIndex) -> String {
 /// # Errors
 /// A field error that names `cursor`.
 pub(crate) fn read(list: List, text: &str) -> Result<LogIndex, Problem> {
-    let wrong = || Problem::field("cursor must be the next_cursor of an earlier page of this list");
+    let wrong =
+        || Problem::field("cursor must be the next_cursor value from an earlier page of this list");
     let bytes: [u8; 9] = decode_exact(text).ok_or_else(wrong)?;
     let (kind, index) = bytes.split_first_chunk::<1>().ok_or_else(wrong)?;
     if kind != &[list as u8] {

@@ -42,7 +42,7 @@ pub(crate) fn if_match_or_new(headers: &HeaderMap) -> Result<Expected, Problem> 
         Ok(Expected::only(0))
     } else {
         Err(Problem::field(
-            "If-None-Match must be *, without If-Match; to replace a version, send it in If-Match",
+            "If-None-Match must be * and cannot be combined with If-Match; to replace a specific version, send it in If-Match",
         ))
     }
 }

@@ -18,13 +18,13 @@ pub(crate) fn one_header<'a>(
     if sent.next().is_some() {
         return Err(Problem::new(
             Kind::InvalidRequest,
-            format!("the header {name} occurs more than once; send it once"),
+            format!("the {name} header occurs more than once; send it once"),
         ));
     }
     value.to_str().map(Some).map_err(|_| {
         Problem::new(
             Kind::InvalidRequest,
-            format!("the header {name} must be visible ASCII"),
+            format!("the {name} header must contain only visible ASCII characters"),
         )
     })
 }

@@ -46,14 +46,14 @@ impl Query {
             ));
         }
         if pairs.iter().any(|(name, value)| is_credential(name, value)) {
-            let detail = "send credentials in the header Authorization or in the body. Replace this one, because query strings end up in logs";
+            let detail = "send credentials in the Authorization header or in the body. Replace this credential, because query strings end up in logs";
             return Err(Problem::new(Kind::CredentialInQuery, detail));
         }
         for (at, (name, _)) in pairs.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 return Err(Problem::new(
                     Kind::UnknownField,
-                    format!("the parameter {} is not known", printable(name)),
+                    format!("unknown parameter {}", printable(name)),
                 ));
             }
             if pairs.iter().take(at).any(|(earlier, _)| earlier == name) {

@@ -183,17 +183,17 @@ fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
         .and_then(|text| text.split_once(' '))
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let Some(text) = bearer.map(|(_, text)| text.trim()) else {
-        let detail = "send the session token of the user as Authorization: Bearer <token>";
+        let detail = "send the user's session token as Authorization: Bearer <token>";
         return Err(Problem::new(Kind::TokenMissing, detail));
     };
     let invalid = |detail| Err(Problem::new(Kind::TokenInvalid, detail));
     if is_jwt(text) {
         return invalid(
-            "this route takes the session token, not a JWT, because every service gets the JWT",
+            "this route requires the session token, not a JWT, because every service receives the JWT",
         );
     }
     if text.starts_with(API_KEY_PREFIX) {
-        return invalid("this route takes the session token of the user, not an API key");
+        return invalid("this route requires the user's session token, not an API key");
     }
     let made = SessionToken::parse(text).map(|token| token.hash());
     made.or_else(|_| hash_of_own(text))
@@ -210,7 +210,7 @@ fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
     if !takes_body && has_body(headers) {
         return Err(Problem::new(
             Kind::InvalidRequest,
-            "this request takes no body; send it without one",
+            "this route does not accept a request body; send the request without one",
         ));
     }
     Ok(())
@@ -232,13 +232,13 @@ fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
     if sent.next().is_some() {
         return Err(Problem::new(
             Kind::InvalidRequest,
-            "the header Authorization occurs more than once; send it once",
+            "the Authorization header occurs more than once; send it once",
         ));
     }
     let malformed = || {
         Problem::new(
             Kind::InvalidRequest,
-            "the header Authorization must be Bearer, a space and the API key",
+            "the Authorization header must have the form Bearer <key>",
         )
     };
     let (scheme, key) = header
@@ -256,7 +256,7 @@ fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
     if key.len() > API_KEY_MAX_BYTES && is_jwt(key) {
         return Err(Problem::new(
             Kind::InvalidRequest,
-            "the header Authorization contains a JWT; send an API key there, and the JWT in the body",
+            "the Authorization header contains a JWT; send an API key in the header and the JWT in the body",
         ));
     }
     if is_api_key(key) {
@@ -276,7 +276,7 @@ fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
     let missing = || {
         Problem::new(
             Kind::ApiKeyMissing,
-            "the proxy must send an API key with the scope sessions:read in the header Curfew-Api-Key",
+            "the proxy must send an API key with the sessions:read scope in the Curfew-Api-Key header",
         )
     };
     sent.map(|key| tokens::hash_key(key.trim()))

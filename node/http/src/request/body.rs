@@ -132,7 +132,7 @@ impl Call {
     /// Names the setting that has refused the data beside a session.
     fn naming_the_setting(&self, problem: Problem) -> Problem {
         if problem.kind() == Kind::BodyTooLarge && self.body_limit == BodyLimit::Data {
-            let detail = format!("{}, as session_data_max_bytes says", problem.detail());
+            let detail = format!("{} (set by session_data_max_bytes)", problem.detail());
             Problem::new(Kind::BodyTooLarge, detail)
         } else {
             problem
@@ -176,7 +176,7 @@ pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Prob
         ))
     };
     let Some(sent) = one_header(headers, &CONTENT_TYPE)? else {
-        return refuse("the header Content-Type is missing");
+        return refuse("the Content-Type header is missing");
     };
     let (essence, parameters) = sent.split_once(';').unwrap_or((sent, ""));
     if !types
@@ -190,7 +190,7 @@ pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Prob
         parameters.as_str(),
         "" | "charset=utf-8" | "charset=\"utf-8\""
     ) {
-        return refuse("the content type may have no parameter but charset=utf-8");
+        return refuse("charset=utf-8 is the only supported content type parameter");
     }
     must_be_plain(headers)
 }
@@ -312,6 +312,6 @@ async fn collect(payload: &mut Payload, max: usize, end: Option<usize>) -> Resul
 fn too_large(max: usize) -> Problem {
     Problem::new(
         Kind::BodyTooLarge,
-        format!("the body may have at most {max} bytes"),
+        format!("the body must be at most {max} bytes"),
     )
 }

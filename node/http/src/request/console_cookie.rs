@@ -69,7 +69,7 @@ pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result
     }
     Err(Problem::new(
         Kind::InvalidRequest,
-        "only the page of the console may use its cookie, or sign in; other clients send an API key as Authorization: Bearer <key>",
+        "only the console page can sign in or use the console's cookie; other clients must send an API key as Authorization: Bearer <key>",
     ))
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn must_be_this_host(headers: &HeaderMap, has_tls: bool) -> Result<&s
     if has_tls || is_this_machine(host) {
         return Ok(host);
     }
-    let detail = "without HTTPS, the console works only at localhost or 127.0.0.1. If a TLS proxy passes this request on, set admin.behind_tls_proxy = true";
+    let detail = "without HTTPS, the console works only at localhost or 127.0.0.1. If this request was forwarded by a TLS proxy, set admin.behind_tls_proxy = true";
     Err(Problem::new(Kind::InvalidRequest, detail))
 }
 

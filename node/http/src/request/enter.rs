@@ -191,8 +191,10 @@ impl<'a> RequestArrival<'a> {
             500 => {
                 self.inside(|| tracing::error!(target: LOG_TARGET, code, detail, "request failed"))
             }
-            501.. => tracing::debug!(target: LOG_TARGET, code, detail, "request not answered"),
-            _ => tracing::debug!(target: LOG_TARGET, code, detail, "request refused"),
+            501.. => {
+                tracing::debug!(target: LOG_TARGET, code, detail, "request could not be served")
+            }
+            _ => tracing::debug!(target: LOG_TARGET, code, detail, "request rejected"),
         }
     }
 

@@ -43,7 +43,7 @@ pub(super) async fn key_of(
         (Some(_), Some(_)) => {
             return Err(Problem::new(
                 Kind::InvalidRequest,
-                "the API key is in the header Authorization and in the form; send it only once",
+                "the API key is in both the Authorization header and the form; send it only once",
             ));
         }
         (Some(header), None) => in_header(header)?,
@@ -74,7 +74,7 @@ fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
     let malformed = || {
         Problem::new(
             Kind::InvalidRequest,
-            "Authorization: Basic must be the name of the API key, a colon and the key, in base64",
+            "Authorization: Basic must contain the API key's name, a colon, and the key, encoded in base64",
         )
     };
     let pair = BASE64
@@ -111,7 +111,7 @@ fn known_one(
         .iter()
         .map(|way| way.1)
         .find(|hash| is_known(hash))
-        .unwrap_or_else(|| ways.last().expect("there is one way at least").1);
+        .unwrap_or_else(|| ways.last().expect("there is at least one candidate").1);
     ClientApiKey {
         hash,
         client_ids: ways

@@ -23,6 +23,6 @@ pub(crate) async fn pem(call: Call) -> HandlerResult {
 pub(crate) fn no_ca() -> Problem {
     Problem::new(
         Kind::NoCa,
-        "the cluster has no CA; it makes one when a node starts with node.tls = true",
+        "the cluster has no CA; it creates one when a node starts with node.tls = true",
     )
 }

@@ -113,7 +113,7 @@ pub(crate) async fn for_key(call: Call) -> HandlerResult {
 pub(crate) async fn without_key(call: Call) -> HandlerResult {
     let has_details = may_see_details(&call)?;
     if !has_details && call.shared.cluster.freshness().fresh {
-        let detail = "send an API key with the scope admin:read as Authorization: Bearer <key>";
+        let detail = "send an API key with the admin:read scope as Authorization: Bearer <key>";
         return Err(Problem::new(Kind::ApiKeyMissing, detail));
     }
     let (mut checkup, provisions) = run_checks(&call, has_details, None).await;

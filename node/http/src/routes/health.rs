@@ -194,7 +194,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     let staleness = staleness(freshness);
     let waiting = cluster
         .waiting_for()
-        .unwrap_or_else(|| "this node belongs to no cluster yet".to_owned());
+        .unwrap_or_else(|| "this node has not joined a cluster yet".to_owned());
     let mut conditions = vec![
         Condition::needed(
             "formed",
@@ -214,7 +214,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         Condition::needed(
             "data",
             cluster.contradiction().map_or_else(
-                || Ok("the data of this node fits the cluster".to_owned()),
+                || Ok("this node's data is consistent with the cluster".to_owned()),
                 |why| Err(why.to_owned()),
             ),
         ),
@@ -226,14 +226,14 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
             "serving",
             condition_text(
                 !shared.draining(),
-                "this node accepts requests",
+                "this node is accepting requests",
                 "this node is shutting down",
             ),
         ),
         Condition::needed(
             "certificate",
             why_unusable(&shared.shown.by_listener(), earliest_now(cluster)).map_or_else(
-                || Ok("no certificate for applications is missing or has expired".to_owned()),
+                || Ok("no application-facing certificate is missing or expired".to_owned()),
                 Err,
             ),
         ),
@@ -246,14 +246,15 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         ),
         Condition::wanted(
             "peers",
-            cluster
-                .refusals()
-                .map_or_else(|| Ok("no other node refuses this node".to_owned()), Err),
+            cluster.refusals().map_or_else(
+                || Ok("no other node is rejecting this node".to_owned()),
+                Err,
+            ),
         ),
         Condition::wanted(
             "address",
             cluster.address_problem().map_or_else(
-                || Ok("no other node fails to reach this node".to_owned()),
+                || Ok("no other node is failing to reach this node".to_owned()),
                 Err,
             ),
         ),
@@ -266,7 +267,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
             condition_text(
                 cluster.writable(),
                 "the disk has enough space",
-                "the disk is full: free some space; until then another node must lead",
+                "the disk is full: free some space; until then, another node must be the leader",
             ),
         ),
     ];
@@ -283,8 +284,10 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
     let offset_ms = cluster.clock_offset_ms();
     if offset_ms < 0 && offset_ms.unsigned_abs() > STEP_MS {
         return Err(format!(
-            "clock_behind: cluster time is {} s ahead of this wall clock, and does not go back by itself; set the clock right. If the clocks of \
-             all machines are right, run `{SET_BACK_COMMAND} --data-dir DIR` on this machine, which ends every session",
+            "clock_behind: cluster time is {} s ahead of this node's wall clock and never moves \
+             backward automatically; correct the clock. If the clocks on all machines are \
+             correct, run `{SET_BACK_COMMAND} --data-dir DIR` on this machine, which revokes \
+             every session",
             offset_ms.unsigned_abs() / 1000
         ));
     }
@@ -297,13 +300,13 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
 /// A text for the operator: what is wrong with the clock, then what to do.
 fn clock_advice(why: ClockRejection) -> String {
     let what = match why {
-        ClockRejection::Stepped => "the wall clock jumped, and this node does not follow it",
+        ClockRejection::Stepped => "the wall clock jumped, so this node is ignoring it",
         ClockRejection::LongOutage => {
-            "at the start, the wall clock was more than 30 days ahead of cluster time, and this node does not follow it"
+            "at startup, the wall clock was more than 30 days ahead of cluster time, so this node is ignoring it"
         }
     };
     format!(
-        "clock_stepped: {what}; set the clock right. If it is right, run `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
+        "clock_stepped: {what}; correct the clock. If the clock is already correct, run `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
     )
 }
 
@@ -314,9 +317,9 @@ fn staleness(freshness: Freshness) -> String {
         ..
     } = freshness;
     if staleness_ms == u64::MAX {
-        return "this node has not yet proved that it is up to date since it started".to_owned();
+        return "this node has not confirmed that it is up to date since it started".to_owned();
     }
-    format!("staleness {staleness_ms} ms of at most {max_staleness_ms} ms")
+    format!("staleness {staleness_ms} ms (limit {max_staleness_ms} ms)")
 }
 
 fn condition_text(ok: bool, yes: &str, no: &str) -> Result<String, String> {

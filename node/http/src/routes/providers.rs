@@ -14,7 +14,7 @@ use curfew_service::provider_keys::TokenKind;
 pub(crate) async fn logout(mut call: Call) -> HandlerResult {
     let form = Form::parse(&call.bytes().await?)?;
     let token = form.get("logout_token").ok_or_else(|| {
-        Problem::provider_token("invalid_request", "send a form with the field logout_token")
+        Problem::provider_token("invalid_request", "send a form with the logout_token field")
     })?;
     receive(&call, TokenKind::Logout, token, StatusCode::OK).await
 }

@@ -20,9 +20,9 @@ fn each_kind_of_refusal_is_a_finding() {
     let found = shop.findings("application_refused");
     let remedies = [
         "--plain PATTERN",
-        "switch that feature off",
+        "disable that feature",
         "session_data_max_bytes=N",
-        "a prefix for its keys",
+        "a key prefix",
     ];
     assert_eq!(found.len(), remedies.len(), "{found:#?}");
     for (finding, remedy) in found.iter().zip(remedies) {
@@ -37,7 +37,7 @@ fn each_kind_of_refusal_is_a_finding() {
     assert!(
         status["findings"]
             .to_string()
-            .contains("`refused` was refused")
+            .contains("`refused`: Curfew rejected")
     );
 
     shop.set_fields(&json!({"plain": {"patterns": ["hits:*"]}}));

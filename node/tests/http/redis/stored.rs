@@ -86,7 +86,7 @@ impl Shop {
         wait_until("the findings are final", || {
             let answer = node().ask_as(&self.key, "GET", "/v1/findings", None);
             checkup = answer.expect(200, "").body;
-            !checkup.to_string().contains("reads the sessions again")
+            !checkup.to_string().contains("is reindexing the sessions")
         });
         let all = checkup["findings"].as_array().unwrap().iter();
         all.filter(|it| it["name"] == name)
@@ -192,7 +192,7 @@ fn unreadable_save_hides_no_login() {
     let mut shop = Shop::new("unreadable");
     let key = shop.store(&login("ann"));
     assert_eq!(shop.redis.call(&["SET", &key, "{\"cookie\":"]), OK);
-    assert!(shop.warns("cannot read the values of 1 session"));
+    assert!(shop.warns("cannot read the value or the user of 1 session"));
     assert_eq!(shop.revoke("ann")["revoked"], 1);
     assert_eq!(shop.redis.call(&["SET", &key, "{\"cookie\":"]), OK);
     assert_eq!(shop.redis.call(&["GET", &key]), NIL);

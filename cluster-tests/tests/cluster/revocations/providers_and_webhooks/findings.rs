@@ -11,7 +11,7 @@ fn each_missing_step_of_a_provider_is_named() {
     let shop = Shop::open_as(WAITING, 3);
     shop.wait_for_verdict(&["provider_at_one_node"]);
     let added = shop.change_provider(&json!({}));
-    assert!(text(&added["warnings"][1]).contains("alone"), "{added}");
+    assert!(text(&added["warnings"][1]).contains("only to"), "{added}");
     let mut settings = json!({"cluster_url": "https://proxy.test/"});
     let added = shop.change_provider(&settings);
     assert_eq!(

@@ -116,7 +116,7 @@ impl WriteRequest for ApiKeyCreation {
             .application(&new.application)
             .is_some();
         if is_of_application && new.scopes.has_admin() {
-            let detail = "an API key of an added application cannot have scopes that begin with admin; give the key another application";
+            let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
             return Err(Problem::field(detail).into());
         }
         let drawn = dice::token_bytes();
@@ -185,7 +185,7 @@ impl WriteRequest for ApiKeyRotation {
         if let Some(at) = old.expires_at.filter(|at| now >= *at) {
             return Err(Problem::new(
                 Kind::Conflict,
-                format!("the API key expired at {at}; create another one"),
+                format!("the API key expired at {at}; create a new one"),
             )
             .into());
         }
@@ -382,7 +382,7 @@ impl CheckedApiKey {
         let (scopes, own_sessions) = (scopes_of(body.scopes)?, body.own_sessions.unwrap_or(false));
         if own_sessions && scopes.has_admin() {
             return Err(Problem::field(
-                "own_sessions cannot be combined with scopes that begin with admin; leave out one of them",
+                "own_sessions cannot be combined with admin scopes; remove one or the other",
             ));
         }
         let expires_at = expires_at(body.expires_in_seconds, body.expires_at, now)?;
@@ -430,7 +430,7 @@ pub struct RotateKeyRequest {
 pub(super) fn name(member: &str, text: String) -> Result<String, Problem> {
     if holds_credential(&text) {
         return Err(Problem::field(format!(
-            "{member} contains a credential, and names appear in logs; choose another one"
+            "{member} contains a credential, and names appear in logs; choose a different name"
         )));
     }
     check_name(member, &text).map_err(|error| Problem::field(error.to_string()))?;
@@ -442,7 +442,7 @@ fn scopes_of(names: Vec<String>) -> Result<ApiScopes, Problem> {
     let known = || ApiScopes::ALL.names().join(", ");
     if names.is_empty() {
         return Err(Problem::field(format!(
-            "scopes must name at least one of {}",
+            "scopes must include at least one of {}",
             known()
         )));
     }
@@ -467,7 +467,7 @@ fn expires_at(
 ) -> Result<Option<Moment>, Problem> {
     match (in_seconds, at.map(|DateTime(at)| at)) {
         (Some(_), Some(_)) => Err(Problem::field(
-            "expires_in_seconds and expires_at exclude each other; send one of them",
+            "expires_in_seconds and expires_at are mutually exclusive; send only one of them",
         )),
         (Some(seconds), None) if (1..=EXPIRES_IN_MAX_SECONDS).contains(&seconds) => {
             Ok(Some(now.plus_ms(seconds * 1000)))
@@ -486,7 +486,7 @@ fn overlap_ms(body: JsonObject) -> Result<u64, Problem> {
     const MAX_SECONDS: u64 = API_KEY_OVERLAP_MAX_MS / 1000;
     match body.read::<RotateKeyRequest>()?.overlap_seconds {
         Some(seconds) if seconds > MAX_SECONDS => Err(Problem::field(format!(
-            "overlap_seconds may be at most {MAX_SECONDS}"
+            "overlap_seconds must be at most {MAX_SECONDS}"
         ))),
         seconds => Ok(seconds.unwrap_or(0) * 1000),
     }
@@ -576,7 +576,7 @@ mod tests {
         let both = read(
             &json!({"name": "n", "scopes": ["admin:read"], "expires_in_seconds": 1, "expires_at": "2027-01-01T00:00:00.000Z"}),
         );
-        assert!(both.expect_err("two").detail().contains("send one"));
+        assert!(both.expect_err("two").detail().contains("only one"));
     }
 
     #[test]

@@ -213,13 +213,13 @@ impl WriteRequest for ApplicationCreation {
         // The root key starts sessions under its name, and no URL can have the other two.
         if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
             return Err(Problem::field(format!(
-                "name must not be {}; choose another one",
+                "name must not be {}; choose a different name",
                 request.name
             )));
         }
         if request.name.trim() != request.name {
             return Err(Problem::field(
-                "name begins or ends with white space; remove it",
+                "name begins or ends with whitespace; remove it",
             ));
         }
         let audience = request.audience.get_or_insert_with(|| request.name.clone());
@@ -229,7 +229,7 @@ impl WriteRequest for ApplicationCreation {
         {
             // A proxy sends it in the header `Curfew-Audience`.
             return Err(Problem::field(format!(
-                "audience, by default the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set another one"
+                "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
             )));
         }
         if RESERVED_AUDIENCES.contains(&audience.as_str()) {
@@ -273,8 +273,9 @@ impl WriteRequest for ApplicationCreation {
         let access = ClusterAccess::gather(&call.shared).await;
         let (now, state) = (call.shared.cluster.now(), call.service().state());
         if state.last_applied() < written.index {
-            let detail = "the application was added, but this node has not applied that yet. Retry with the same Idempotency-Key, \
-                          or get a new secret with `curfew api-keys rotate`";
+            let detail = "the application was added, but this node has not applied the change \
+                          yet. Retry with the same Idempotency-Key, or get a new secret with \
+                          `curfew api-keys rotate`";
             return Err(Problem::new(Kind::OutcomeUnknown, detail));
         }
         let api_key = still_there(
@@ -324,7 +325,7 @@ impl WriteRequest for ApplicationRemoval {
         let active = call.service().count_of_application(&self.0).await?;
         if active > 0 {
             let detail = format!(
-                "the application still has active sessions ({active}); revoke its API keys, then end them with `curfew session revoke --application`"
+                "the application still has active sessions ({active}); revoke its API keys, then revoke the sessions with `curfew session revoke --application`"
             );
             return Err(Problem::new(Kind::Conflict, detail).into());
         }

@@ -36,6 +36,6 @@ pub(super) fn check_name(name: &str) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::field(
-        "name must have 1 to 64 letters, digits, dots, hyphens or underscores, and begin with a letter or a digit",
+        "name must be 1 to 64 letters, digits, dots, hyphens, or underscores, and must begin with a letter or digit",
     ))
 }

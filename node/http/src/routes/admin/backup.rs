@@ -160,7 +160,7 @@ pub async fn begin_backup(
         made_with: None,
         cluster: cluster
             .cluster_id()
-            .ok_or("this node belongs to no cluster yet")?,
+            .ok_or("this node has not joined a cluster yet")?,
         index: snapshot.meta().last.map_or(0, |last| last.index),
         at: if is_current {
             cluster.now()

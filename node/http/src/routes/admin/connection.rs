@@ -83,10 +83,10 @@ impl ClusterAccess {
         let encryption = member.and_then(|it| Some(it.reported.as_ref()?.api.encryption));
         let warnings = [
             (self.members.len() > 1).then(|| format!(
-                "the logout URL leads to node {id} alone, and logouts are lost while that node is down. Put a proxy before all nodes, and name it with --cluster-url"
+                "the logout URL points only to node {id}, so logouts are lost while that node is down. Put a proxy in front of all nodes, and specify it with --cluster-url"
             )),
             (encryption == Some(Encryption::ClusterCa(()))).then(|| {
-                "the logout URL has a certificate of the cluster's own CA, which the provider does not trust by itself. Give it the output of `curfew ca show --pem`, or use a proxy with a certificate that it trusts".to_owned()
+                "the logout URL uses a certificate from the cluster's own CA, which the provider does not trust by default. Configure the provider to trust the output of `curfew ca show --pem`, or use a proxy with a certificate that it already trusts".to_owned()
             }),
         ];
         warnings.into_iter().flatten().collect()
@@ -168,32 +168,32 @@ impl ClusterAccess {
         let by_node = [
             (
                 self.nodes(|it| it.reported.is_none()),
-                "no answer, so the lines may lack addresses. Start or upgrade the node, then run `curfew applications show`",
+                "not responding, so some addresses may be missing. Start or upgrade the node, then run `curfew applications show`",
             ),
             (
                 self.nodes_with(|it| is_loopback(&it.address)),
-                "a loopback address, which works only on the node's own machine. For other machines, start the node with --advertise ADDRESS --tls",
+                "a loopback address, which works only on the node's own machine. To serve other machines, start the node with --advertise ADDRESS --tls",
             ),
             (
                 self.nodes(|it| {
                     has_redis && it.reported.as_ref().is_some_and(|it| it.sentinel.is_none())
                 }),
-                "no Sentinel, so Redis clients cannot change to it. Start the node with --redis",
+                "no Sentinel, so Redis clients cannot fail over to it. Start the node with --redis",
             ),
             (
                 self.nodes(|it| {
                     let redis = it.reported.as_ref().and_then(|it| it.redis.as_ref());
                     redis_schemes_differ && redis.is_some_and(|it| !has_tls(it))
                 }),
-                "no TLS for Redis clients, unlike other nodes, and a client cannot use both. Start the node with --tls",
+                "no TLS for Redis clients, unlike other nodes, and a client cannot mix TLS and plaintext. Start the node with --tls",
             ),
             (
                 self.nodes_with(|it| it.encryption == Encryption::CertificateFiles(())),
-                "a certificate from a file, whose CA the cluster does not know. If that CA is your own, add it to the file in CURFEW_CA_FILE",
+                "the certificate is loaded from a file, so the cluster does not know its CA. If you use a private CA, add it to the file in CURFEW_CA_FILE",
             ),
             (
                 self.nodes_with(|it| it.encryption == Encryption::Proxy(()) && has_tls(it)),
-                "a TLS proxy, which the cluster cannot check. The lines must have the address of the proxy, and the application must trust its CA",
+                "behind a TLS proxy, which the cluster cannot check. The variables must contain the proxy's address, and the application must trust the proxy's CA",
             ),
         ];
         let mut warnings: Vec<_> = by_node
@@ -202,13 +202,13 @@ impl ClusterAccess {
             .collect();
         if self.has_outgrown_its_issuer() {
             warnings.push(format!(
-                "the issuer is {}, so discovery names URLs that other machines cannot reach. Run `curfew policy set issuer=URL` with the URL of a node, then give each application the new CURFEW_ISSUER",
+                "the issuer is {}, so discovery returns URLs that other machines cannot reach. Run `curfew policy set issuer=URL` with the URL of a node, then update CURFEW_ISSUER in each application",
                 self.issuer
             ));
         }
         if self.members.len() < NODES_FOR_FAILOVER {
             warnings.push(format!(
-                "the cluster needs {NODES_FOR_FAILOVER} nodes to survive the loss of one, and has {}. Add nodes with `curfew cluster invite`, then run `curfew applications show`",
+                "the cluster needs {NODES_FOR_FAILOVER} nodes to survive the loss of one, but has {}. Add nodes with `curfew cluster invite`, then run `curfew applications show`",
                 self.members.len()
             ));
         }
@@ -323,7 +323,7 @@ mod tests {
             ..changed(|_| {})
         };
         for (second, warning) in [
-            (silent, "node 2: no answer"),
+            (silent, "node 2: not responding"),
             (
                 member(2, "127.0.0.1", Encryption::ClusterCa(())),
                 "node 2: a loopback",
@@ -338,11 +338,11 @@ mod tests {
             ),
             (
                 member(2, "n2", Encryption::CertificateFiles(())),
-                "node 2: a certificate",
+                "node 2: the certificate",
             ),
             (
                 member(2, "n2", Encryption::Proxy(())),
-                "node 2: a TLS proxy",
+                "node 2: behind a TLS proxy",
             ),
         ] {
             let mut access = three_nodes();
@@ -355,9 +355,9 @@ mod tests {
         }
         let mut access = three_nodes();
         access.members.pop();
-        assert!(access.warnings()[0].contains("and has 2"));
+        assert!(access.warnings()[0].contains("but has 2"));
         access.issuer = "http://127.0.0.1:7400".to_owned();
-        assert!(access.warnings()[0].contains("the new CURFEW_ISSUER"));
+        assert!(access.warnings()[0].contains("update CURFEW_ISSUER"));
     }
 
     #[test]

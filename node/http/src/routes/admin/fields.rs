@@ -207,7 +207,7 @@ impl WriteRequest for ChangeFields {
         call.selects(Some(format!("application {application}")), None);
         if plain_quota_bytes.is_some_and(|it| it > QUOTA_MAX_BYTES) {
             return Err(Problem::field(format!(
-                "plain_quota_bytes may be at most {QUOTA_MAX_BYTES}"
+                "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
             )));
         }
         let keys = SetKeyRules {
@@ -240,7 +240,7 @@ impl WriteRequest for ChangeFields {
             (keys.plain_quota_bytes).unwrap_or_else(|| service.state().plain_quota(&application));
         if self.moves.to_plain > 0 && self.moves.plain_bytes > quota {
             return Err(Problem::new(Kind::Conflict, format!(
-                "the plain values would have {} bytes, and their quota is {quota}; raise it with --quota-mib, or narrow the patterns",
+                "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
                 self.moves.plain_bytes
             )).into());
         }
@@ -288,15 +288,15 @@ fn checked_patterns(
     };
     if patterns.len().max(exceptions.len()) > PATTERNS_MAX {
         Err(Problem::field(format!(
-            "plain may have at most {PATTERNS_MAX} patterns, and as many exceptions"
+            "plain can have at most {PATTERNS_MAX} patterns and the same number of exceptions"
         )))
     } else if patterns.iter().chain(&exceptions).any(is_wrong) {
         Err(Problem::field(format!(
-            "a pattern must have 1 to {PATTERN_MAX_BYTES} bytes, no control character, and no space at its ends"
+            "a pattern must be 1 to {PATTERN_MAX_BYTES} bytes, without control characters or leading or trailing spaces"
         )))
     } else if exceptions.is_empty() && patterns.iter().any(|it| it.bytes().all(|it| it == b'*')) {
         Err(Problem::field(
-            "the pattern * leaves no key for sessions; name theirs as an exception",
+            "the pattern * leaves no keys for sessions; add the session keys as an exception",
         ))
     } else {
         Ok(PlainKeys {
@@ -309,7 +309,7 @@ fn checked_patterns(
 pub(super) fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem> {
     if paths.len() > PATHS_MAX {
         return Err(Problem::field(format!(
-            "{member} may have at most {PATHS_MAX} paths"
+            "{member} can have at most {PATHS_MAX} paths"
         )));
     }
     let check = |path: &String| {
@@ -338,8 +338,7 @@ pub(super) fn must_know_application(call: &Call, name: &str) -> Result<(), Probl
     if has_keys || state.application(name).is_some() || has_key() {
         return Ok(());
     }
-    let detail =
-        "no application has this name; `curfew api-keys list` shows those that have an API key";
+    let detail = "no application has this name; run `curfew api-keys list` to see the applications that have an API key";
     Err(Problem::new(Kind::UnknownApplication, detail))
 }
 

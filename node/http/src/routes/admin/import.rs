@@ -117,7 +117,7 @@ impl WriteRequest for ImportSessions {
         let request: ImportRequest = call.request().await?;
         if request.sessions.len().max(request.removed.len()) > SESSIONS_MAX {
             return Err(Problem::field(format!(
-                "sessions and removed may have at most {SESSIONS_MAX} items each"
+                "sessions and removed can each have at most {SESSIONS_MAX} items"
             )));
         }
         let sessions = request.sessions.into_iter().map(|one| {
@@ -129,8 +129,9 @@ impl WriteRequest for ImportSessions {
         });
         let removed = request.removed.iter().map(|hash| {
             let hash = decode_member("removed", hash)?.try_into();
-            hash.map(TokenHash)
-                .map_err(|_| Problem::field("removed must have SHA-256 hashes of keys, in Base64"))
+            hash.map(TokenHash).map_err(|_| {
+                Problem::field("removed must contain Base64-encoded SHA-256 hashes of keys")
+            })
         });
         Ok(Self {
             run: ImportRun {
@@ -192,11 +193,13 @@ pub struct ImportedPage {
 pub(crate) async fn imported(call: Call) -> HandlerResult {
     let application = call.part("application")?;
     let source = call.query.get("source");
-    let source =
-        source.ok_or_else(|| Problem::field("source must name the old store, as in the import"))?;
+    let source = source.ok_or_else(|| {
+        Problem::field("source must be the name of the old store, as given in the import")
+    })?;
     let cursor = call.query.get("cursor").map_or(Ok(0), str::parse);
-    let cursor =
-        cursor.map_err(|_| Problem::field("cursor must be the next_cursor of the page before"))?;
+    let cursor = cursor.map_err(|_| {
+        Problem::field("cursor must be the next_cursor value from the previous page")
+    })?;
     let found = call
         .service()
         .imported_keys(&application, source, cursor)
@@ -240,7 +243,7 @@ fn application(call: &Call, named: Option<String>) -> Result<String, Problem> {
         "create an API key for it first".to_owned()
     } else {
         let known: Vec<_> = known.iter().take(SHOWN_MAX).copied().collect();
-        format!("these have one: {}", known.join(", "))
+        format!("applications with an API key: {}", known.join(", "))
     };
     match name {
         Some(name) if known.contains(name.as_str()) => Ok(name),
@@ -248,7 +251,7 @@ fn application(call: &Call, named: Option<String>) -> Result<String, Problem> {
             "application {name:?} has no API key; {advice}"
         ))),
         None => Err(Problem::field(format!(
-            "application must say to which application the sessions belong; {advice}"
+            "application is required and specifies which application the sessions belong to; {advice}"
         ))),
     }
 }
@@ -264,7 +267,7 @@ fn read_after(call: &Call, position: Option<&str>) -> Result<Option<LogIndex>, P
         Ok(Some(position.index))
     } else {
         Err(Problem::field(
-            "read_after is a position of another cluster",
+            "read_after is a position from another cluster",
         ))
     }
 }

@@ -163,7 +163,7 @@ impl WriteRequest for ProviderCreation {
             request.id_token_fields.as_deref().unwrap_or_default(),
         )?;
         if request.signals_issuer.is_some() && request.signals_audience.is_none() {
-            return Err(Problem::field("signals_issuer needs signals_audience"));
+            return Err(Problem::field("signals_issuer requires signals_audience"));
         }
         let warnings = Vec::new();
         Ok(Self { request, warnings })
@@ -176,7 +176,7 @@ impl WriteRequest for ProviderCreation {
             must_know_application(call, application).map_err(|it| {
                 Problem::new(
                     it.kind(),
-                    format!("application, by default the client id: {}", it.detail()),
+                    format!("application (defaults to the client ID): {}", it.detail()),
                 )
             })?;
         }
@@ -202,12 +202,12 @@ impl WriteRequest for ProviderCreation {
         self.warnings.clear();
         if published.announces_logout == Some(false) {
             self.warnings.push(
-                "the provider does not announce back-channel logout. Glewlwyd sends it all the same; Entra, Google and Okta do not. Test a logout".to_owned(),
+                "the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout".to_owned(),
             );
         }
         if call.service().state().provider(&request.name).is_some() {
             self.warnings.push(
-                "the provider was there already; these settings replace all earlier ones"
+                "the provider already existed; these settings replace all of its previous settings"
                     .to_owned(),
             );
         }
@@ -255,7 +255,7 @@ fn check_audience(member: &str, text: Option<&String>) -> Result<(), Problem> {
     match text.is_none_or(is_good) {
         true => Ok(()),
         false => Err(Problem::field(format!(
-            "{member} must have 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters or white space around it"
+            "{member} must be 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters or leading or trailing whitespace"
         ))),
     }
 }
@@ -291,9 +291,11 @@ async fn fetch(call: &Call, mut source: KeySource) -> Result<Published, Problem>
     let hint = match (source.kind, &source.keys_url) {
         (_, Some(_)) => "",
         (TokenKind::Logout, None) if is_usual => {
-            ". If the nodes reach the provider at another address, name it with --metadata-url or --keys-url"
+            ". If the nodes reach the provider at a different address, specify it with --metadata-url or --keys-url"
         }
-        (_, None) => ". If the nodes reach its keys at another address, name that with --keys-url",
+        (_, None) => {
+            ". If the nodes reach the provider's keys at a different address, specify it with --keys-url"
+        }
     };
     let refuse = |why: String| Problem::field(format!("{member}: {why}{hint}"));
     let issuer = source.issuer.trim();

@@ -39,7 +39,7 @@ pub(super) async fn run<T: Send + 'static>(
     let Ok(Ok(place)) = place else {
         return Err(Problem::new(
             Kind::Overloaded,
-            "this node runs too many searches; retry later",
+            "this node is running too many searches; retry later",
         ));
     };
     let view = call.shared.cluster.view().clone();
@@ -54,7 +54,7 @@ pub(super) async fn run<T: Send + 'static>(
     });
     result
         .await
-        .map_err(|_| Problem::new(Kind::Internal, "the search has failed"))
+        .map_err(|_| Problem::new(Kind::Internal, "the search failed"))
 }
 
 impl SessionScan<'_> {

@@ -69,12 +69,15 @@ fn checked(headers: BTreeMap<String, String>) -> Result<BTreeMap<String, String>
     let refuse = |why: &str| Problem::field(format!("headers: {why}"));
     let bytes: usize = headers.iter().map(|(name, it)| name.len() + it.len()).sum();
     if headers.len() > HEADERS_MAX || bytes > HEADERS_MAX_BYTES {
-        return Err(refuse("a webhook takes 16 headers, with 8 KiB in all"));
+        return Err(refuse(
+            "a webhook can have at most 16 headers, totaling 8 KiB",
+        ));
     }
     let mut checked = BTreeMap::new();
     for (name, value) in headers {
         let name = HeaderName::try_from(name);
-        let name = name.map_err(|_| refuse("a name has a character that HTTP forbids"))?;
+        let name =
+            name.map_err(|_| refuse("a name contains a character that HTTP does not allow"))?;
         let (name, value) = (name.as_str(), value.trim());
         if OWN_HEADERS.contains(&name)
             || ["webhook-", "content-"]
@@ -87,7 +90,7 @@ fn checked(headers: BTreeMap<String, String>) -> Result<BTreeMap<String, String>
             return Err(refuse("a value must be one line of visible ASCII"));
         }
         if checked.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(refuse("two names differ only in their case"));
+            return Err(refuse("two names differ only in case"));
         }
     }
     Ok(checked)
@@ -157,7 +160,7 @@ impl WriteRequest for MessageSkip {
             Some((NextStep::Gap(through), _)) => WebhookChange::SkipGap(through),
             None => {
                 let detail =
-                    "that is not the next message; `curfew webhooks next` shows which one is";
+                    "that is not the next message; run `curfew webhooks next` to see which one is";
                 return Err(Problem::new(Kind::Conflict, detail).into());
             }
         };

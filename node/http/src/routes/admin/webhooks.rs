@@ -146,7 +146,7 @@ impl WriteRequest for WebhookCreation {
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
         let url = call.shared.outbound.check(&self.0.url).await;
         let hint = match self.0.url.contains('@') {
-            true => "; set a user name and a password with `curfew webhooks headers`",
+            true => "; set the username and password with `curfew webhooks headers`",
             false => "",
         };
         let url = url.map_err(|error| Problem::field(format!("url: {error}{hint}")))?;

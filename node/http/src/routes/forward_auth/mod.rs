@@ -92,7 +92,7 @@ async fn judge(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>,
     let two_users = || {
         Problem::new(
             Kind::InvalidRequest,
-            "the request has valid tokens of two users; log out one of them, or delete its cookie",
+            "the request contains valid tokens for two users; log out one of them, or delete that user's cookie",
         )
     };
     one_user(

@@ -159,9 +159,12 @@ impl WriteRequest for RevokeToken {
 
 async fn token(call: &mut Call) -> Result<String, Problem> {
     let form = call.form().await?;
-    form.get("token")
-        .map(str::to_owned)
-        .ok_or_else(|| Problem::new(Kind::InvalidRequest, "the form must have the field token"))
+    form.get("token").map(str::to_owned).ok_or_else(|| {
+        Problem::new(
+            Kind::InvalidRequest,
+            "the form must include the token field",
+        )
+    })
 }
 
 fn inactive() -> HttpResponse {

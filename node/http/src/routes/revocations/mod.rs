@@ -231,7 +231,7 @@ impl AckRequest {
         let ack: Self = body.read()?;
         if ack.subscriber.len() > SUBSCRIBER_MAX {
             return Err(Problem::field(format!(
-                "subscriber may have at most {SUBSCRIBER_MAX} bytes"
+                "subscriber must be at most {SUBSCRIBER_MAX} bytes"
             )));
         }
         nonce(ack.nonce.as_deref())?;
@@ -271,7 +271,7 @@ fn verifier(query: &Query) -> Result<Option<StaleMode>, Problem> {
         (Some("accept"), Some(seconds)) => Some(StaleMode::Accept { seconds }),
         (Some("accept"), None) => {
             return Err(Problem::field(
-                "stale=accept needs accept_seconds: how long the verifier accepts while it is stale",
+                "stale=accept requires accept_seconds, which is how long the verifier accepts JWTs while it is stale",
             ));
         }
         (_, Some(_)) => {

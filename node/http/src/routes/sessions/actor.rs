@@ -30,12 +30,12 @@ impl ActorRequest {
         check_reason(&self.reason).map_err(|error| Problem::field(format!("actor.{error}")))?;
         if !has_user {
             return Err(Problem::field(
-                "actor: send the user_id of the user whom the staff member acts as",
+                "actor: send the user_id of the user to impersonate",
             ));
         }
         if has_factors {
             return Err(Problem::field(
-                "factors are of the user, who does not log in here; leave them out, or send no actor",
+                "an impersonation session cannot have factors, because the user did not log in; omit factors or actor",
             ));
         }
         Ok(())

@@ -24,13 +24,13 @@ pub(super) fn encoded(data: &Blob) -> String {
 pub(super) fn decoded(member: &str, text: &str, policy: &Policy) -> Result<Blob, Problem> {
     let bytes = BASE64.decode(text).map_err(|_| {
         Problem::field(format!(
-            "{member} must be Base64 (RFC 4648, section 4) of the bytes"
+            "{member} must be valid Base64 (RFC 4648, section 4)"
         ))
     })?;
     let (length, max) = (bytes.len() as u64, policy.session_data_max_bytes);
     if length > max {
         return Err(Problem::field(format!(
-            "{member} has {length} bytes, and session_data_max_bytes allows {max}"
+            "{member} is {length} bytes, but session_data_max_bytes allows only {max}"
         )));
     }
     Ok(Blob(bytes.into()))

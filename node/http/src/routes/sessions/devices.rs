@@ -144,7 +144,7 @@ impl WriteRequest for EndDevices {
             }
             _ => {
                 return Err(Problem::field(
-                    "send either session_id, or others with the value true",
+                    "send either session_id, or others set to true",
                 ));
             }
         };

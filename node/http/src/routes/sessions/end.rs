@@ -76,7 +76,7 @@ impl WriteRequest for EndSession {
             .is_some_and(|(in_body, in_query)| in_body != in_query)
         {
             return Err(Problem::field(
-                "confirm has different values in the body and in the query string; send one of them",
+                "confirm has different values in the body and the query string; send only one of them",
             ));
         }
         let reason = checked_reason(reason)?;
@@ -331,8 +331,9 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
             Ok(RevokeTarget::IssuedBefore(moment))
         }
         _ => {
-            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, application and issued_before; user_id may also have \
-                          application and issued_before beside it";
+            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, \
+                          application and issued_before; user_id can also be combined with \
+                          application and issued_before";
             Err(Problem::field(detail))
         }
     }

@@ -154,7 +154,7 @@ impl Rule {
         match status {
             SessionStatus::Active => Self::by_time(
                 session.deadline(),
-                "will end the session, if nothing changes, at",
+                "will end the session, unless something changes, at",
             ),
             SessionStatus::Expired(deadline) => Self::by_time(*deadline, "ended the session at"),
             SessionStatus::Ended(ending) => {
@@ -184,7 +184,7 @@ impl Rule {
                     }
                     Cause::Evicted(by) => {
                         let detail = format!(
-                            "the session ended to make room for session {} at {}: the policy limits the active sessions of a user",
+                            "the session was evicted to make room for session {} at {}: the policy limits the number of active sessions per user",
                             by.by, ending.at
                         );
                         Self {
@@ -226,13 +226,13 @@ impl Rule {
             })
         };
         match verdict {
-            Err(error) => refused(name_of(error), format!("the JWT is refused: {error}. Its session may still be active")),
+            Err(error) => refused(name_of(error), format!("the JWT is rejected: {error}. Its session may still be active")),
             // If the session has ended, that is the reason to report, whatever else is wrong with
             // the JWT.
             Ok(_) if found.status != SessionStatus::Active => None,
             Ok(jwt) if jwt.rev != found.session.rev || jwt.user_id != found.session.user() => refused(
                 "jwt_invalid",
-                "the JWT is of another session with this id, perhaps from before the cluster was restored from a copy".to_owned(),
+                "the JWT belongs to a different session with the same ID, possibly from before the cluster was restored from a copy".to_owned(),
             ),
             Ok(jwt) if jwt.expired => {
                 let too_old = must_be_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;

@@ -50,7 +50,7 @@ pub(crate) fn check_start(
         request.user_id.is_some() && request.visitor_token.is_none() && request.actor.is_none();
     if request.replaces_token.is_some() && !is_plain_login {
         return Err(Problem::field(
-            "replaces_token is for a login; send it with user_id, and without visitor_token and actor",
+            "replaces_token applies only to a login; send it with user_id and without visitor_token or actor",
         ));
     }
     if request.id_token.is_some() && request.user_id.is_none() {
@@ -67,7 +67,7 @@ pub(crate) fn check_start(
             .transpose()?,
         visitor: request
             .visitor_token
-            .map(|text| token_of("visitor_token", "the visitor's session", &text))
+            .map(|text| token_of("visitor_token", "the anonymous session", &text))
             .transpose()?,
         earlier: request
             .replaces_token
@@ -214,13 +214,13 @@ fn token_of(member: &str, session: &str, text: &str) -> Result<TokenHash, Proble
 fn must_suit_a_visitor(factors: &[Factor], names_visitor: bool) -> Result<(), Problem> {
     if names_visitor {
         Err(Problem::field(
-            "visitor_token is for a login; send user_id too, or leave it out",
+            "visitor_token applies only to a login; send user_id too, or omit visitor_token",
         ))
     } else if factors.is_empty() {
         Ok(())
     } else {
         Err(Problem::field(
-            "factors are of a user; send user_id too, or leave them out",
+            "factors require a user; send user_id too, or omit factors",
         ))
     }
 }

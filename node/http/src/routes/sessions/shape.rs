@@ -132,7 +132,7 @@ pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
     let mut whole = Vec::with_capacity(body.len() + NAME.len() + token.len() + 2);
     whole.extend_from_slice(body.strip_suffix(b"}").expect("the body is a JSON object"));
     whole.extend_from_slice(NAME);
-    serde_json::to_writer(&mut whole, token).expect("a text can be written to memory");
+    serde_json::to_writer(&mut whole, token).expect("writing a string to memory cannot fail");
     whole.push(b'}');
     whole
 }
@@ -159,7 +159,7 @@ pub(super) fn authenticated(
 fn unreadable() -> Problem {
     Problem::new(
         Kind::Internal,
-        "the record of the session cannot be written as JSON",
+        "the session record cannot be serialized as JSON",
     )
 }
 
@@ -293,7 +293,7 @@ pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<Revoked
 
 fn raw_json(text: &str) -> Result<&RawValue, Problem> {
     serde_json::from_str(text)
-        .map_err(|_| Problem::new(Kind::Internal, "the record of the session cannot be read"))
+        .map_err(|_| Problem::new(Kind::Internal, "the session record cannot be read"))
 }
 
 #[cfg(test)]

@@ -58,8 +58,8 @@ impl StoreReport {
         let plain_values = state.plain_in(application).values;
         let plain = match plain_values {
             0 => String::new(),
-            1 => "; 1 plain value".to_owned(),
-            _ => format!("; {} plain values", with_commas(plain_values)),
+            1 => "; 1 non-session key".to_owned(),
+            _ => format!("; {} non-session keys", with_commas(plain_values)),
         };
         let mut report = Self {
             application: application.to_owned(),
@@ -109,35 +109,35 @@ impl StoreReport {
             _ if self.sessions == 0 => return Vec::new(),
             (true, _) => (
                 Check::UsersNotSeen,
-                "Ending the sessions of a user ends none of these.",
+                "Revoking a user's sessions won't affect any of these sessions.",
             ),
             (false, false) => (
                 Check::StoredSessionsDoubtful,
-                "Some sessions may end early, or miss a logout.",
+                "Some sessions may end early or survive a logout.",
             ),
             (false, true) => (Check::UsersSeen, ""),
         };
         let steps = general.iter().map(|it| format!("{it}."));
         let first = steps.fold(check.found(&self.summary, effect), Finding::step);
         let returned = returned.map(|remedy| {
-            let title = format!("{name}: a login has returned under its revoked key");
-            let effect = "A cookie that was revoked works again. The user may have logged in again, or a late save has brought the login back.";
+            let title = format!("{name}: a login has reappeared under its revoked key");
+            let effect = "A revoked cookie works again. Either the user logged in again, or a late save restored the login.";
             Check::LoginReturned.found(title, effect).step(format!("{remedy}."))
         });
         let ending = ending.map(|remedy| {
-            let title = format!("{name}: values without a lifetime will end");
-            let effect = "`TTL` says -1, but Curfew takes them for sessions. The policy ends them, and a value without a user can be evicted.";
+            let title = format!("{name}: values without a TTL will expire");
+            let effect = "`TTL` returns -1, but Curfew treats these values as sessions. The policy will expire them, and values without a user can be evicted.";
             Check::ValuesWillEnd.found(title, effect).step(format!("{remedy}."))
         });
         let unmatched = (!unmatched.is_empty()).then(|| {
             let title = format!(
-                "{name}: no session that was read has `{}`",
+                "{name}: no sampled session contains `{}`",
                 unmatched.join("`, `")
             );
             let effect =
-                "If the path is wrong, a revocation misses the logins that it was meant for.";
+                "If the path is wrong, revocations will miss the logins that it was meant to identify.";
             Check::FieldUnmatched.found(title, effect).step(format!(
-                "Compare it with `curfew applications fields {name}`."
+                "Compare the path with the output of `curfew applications fields {name}`."
             ))
         });
         [Some(first), returned, ending, unmatched]
@@ -150,16 +150,16 @@ impl StoreReport {
     pub(crate) fn plain_logins(&self, found: u64) -> Option<Finding> {
         let name = &self.application;
         (found > 0).then(|| {
-            let title = format!("{name}: {found} of the plain values that were read are logins");
-            Check::LoginsArePlain.found(title, "No revocation ends these logins.").step(format!(
-                "Narrow the patterns that `curfew applications fields {name}` shows, or name the keys of the sessions with `--except`."
+            let title = format!("{name}: {found} of the sampled non-session keys contain logins");
+            Check::LoginsArePlain.found(title, "These logins cannot be revoked.").step(format!(
+                "Narrow the patterns shown by `curfew applications fields {name}`, or exclude the session keys with `--except`."
             ))
         })
     }
 
     fn returned_warning(&self) -> Option<String> {
         (self.returned > 0).then(|| format!(
-            "{} started under the key of a revoked login of the same user; `curfew audit list` names each. Change the application so that each login gets a new session id. Only then run `curfew applications fields {} --new-key-at-login`: it locks out a browser that keeps its id. Revoke these users again",
+            "{} started under the key of a revoked login of the same user; see `curfew audit list` for details. Change the application so that each login gets a new session ID. Only then run `curfew applications fields {} --new-key-at-login`, because that option locks out any browser that keeps its ID. Then revoke these users' sessions again",
             sessions(self.returned),
             self.application
         ))
@@ -167,7 +167,7 @@ impl StoreReport {
 
     fn lifetime_warning(&self) -> Option<String> {
         (self.without_lifetime > 0).then(|| format!(
-            "the policy will end {} for which the application has named no lifetime. If some are no sessions, name their keys: `curfew applications fields {}` shows how",
+            "the policy will expire {} for which the application has not set a TTL. If some of them are not sessions, declare them as non-session keys: `curfew applications fields {}` shows how",
             sessions(self.without_lifetime),
             self.application
         ))
@@ -185,30 +185,33 @@ impl StoreReport {
     fn warnings(&self, counts: StoredCounts) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.reading_again {
-            warnings.push("Curfew reads the sessions again. A revocation also ends those in which it finds the user later".to_owned());
+            warnings.push("Curfew is reindexing the sessions. A revocation also applies to sessions whose user is identified later".to_owned());
         } else if self.sees_no_user() {
             warnings.push(format!(
-                "Curfew sees no user. If users are logged in, a revocation misses them: run `curfew applications fields {}`",
+                "Curfew cannot identify any users. If users are logged in, revocations will miss their sessions: run `curfew applications fields {}`",
                 self.application
             ));
         }
         if counts.unreadable > 0 {
             warnings.push(format!(
-                "Curfew cannot read the values of {}, or their user: run `curfew applications fields {}`. If it shows no fields, they are encrypted, in an unknown format, or from a cache",
+                "Curfew cannot read the value or the user of {}: run `curfew applications fields {}`. If it shows no fields, the values are encrypted, in an unknown format, or cache entries",
                 sessions(counts.unreadable),
                 self.application
             ));
         }
         if self.databases.len() > 1 {
             warnings.push(format!(
-                "the application writes to the databases {:?}, which share their keys here. If one is a cache, give it a Redis of its own",
+                "the application writes to databases {:?}, which share one keyspace in Curfew. If one of them is a cache, move it to a separate Redis server",
                 self.databases
             ));
         }
         for (cut, has_user) in [(counts.cut_logins, true), (counts.cut_visitors, false)] {
             if cut > 0 {
                 let setting = StoredLifetime::limit_setting(has_user);
-                warnings.push(format!("the policy has cut the lifetime of {}: raise {setting} with `curfew policy set`", sessions(cut)));
+                warnings.push(format!(
+                    "the policy has capped the TTL of {}: raise {setting} with `curfew policy set`",
+                    sessions(cut)
+                ));
             }
         }
         warnings

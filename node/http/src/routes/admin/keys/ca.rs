@@ -112,7 +112,9 @@ impl CaStep for AddCa {
         };
         let next = ca::create(secrets, secret_id, cluster.now())
             .and_then(|next| ca::cross_sign(secrets, &ring.signing, next))
-            .map_err(|error| Problem::new(Kind::Conflict, format!("nothing was done: {error}")))?;
+            .map_err(|error| {
+                Problem::new(Kind::Conflict, format!("no changes were made: {error}"))
+            })?;
         let name = next.ca.name.clone();
         Ok((CaChange::Add((ring.signing.fingerprint, next)), name))
     }
@@ -171,7 +173,7 @@ impl<Step: CaStep> WriteRequest for Step {
             ca = name,
             index = written.index,
             by = %call.caller.name(),
-            "the CAs have changed"
+            "the CAs were updated"
         );
         Ok(written)
     }
@@ -195,11 +197,14 @@ fn name_of_other_ca(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<St
 fn out_of_order(ring: &CaRing) -> Problem {
     let (state, step) = match &ring.other {
         None => ("the cluster has only one CA", "add"),
-        Some(other) if other.is_next => ("the next CA does not sign yet", "activate"),
-        Some(_) => ("the new CA signs, and the previous one is left", "retire"),
+        Some(other) if other.is_next => ("the next CA has not been activated yet", "activate"),
+        Some(_) => (
+            "the new CA is active, but the previous one has not been retired",
+            "retire",
+        ),
     };
     Problem::new(
         Kind::Conflict,
-        format!("nothing was done: {state}. The next step is `curfew ca {step}`"),
+        format!("no changes were made: {state}. The next step is `curfew ca {step}`"),
     )
 }

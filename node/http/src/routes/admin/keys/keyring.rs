@@ -232,7 +232,7 @@ fn kid_of(call: &Call) -> Result<String, Problem> {
         Ok(kid)
     } else {
         Err(Problem::field(
-            "kid must be the id of a signing key, as GET /admin/v1/keys shows it",
+            "kid must be the ID of a signing key, as shown by GET /admin/v1/keys",
         ))
     }
 }

@@ -141,7 +141,7 @@ impl KeyRewrap {
     /// Why the other secrets must stay. `not_first` names the members that encrypt with one of them.
     fn obstacles(&self, not_first: Option<String>, counts: &[EncryptedCount]) -> Vec<String> {
         let advice = if self.has_older_member {
-            "a member runs an earlier release, or the leader has never heard it; upgrade and start all nodes, then run this again"
+            "a member runs an earlier release or has never contacted the leader; upgrade and start all nodes, then run this again"
         } else {
             "run this again"
         };
@@ -151,7 +151,7 @@ impl KeyRewrap {
         });
         let unreadable = counts.iter().filter_map(EncryptedCount::unreadable_text);
         let unreadable = unreadable.map(|what| {
-            format!("{what}; add it behind the first one on this node, and run this again. If it is lost, end these sessions, or wait until they expire")
+            format!("{what}; add it after the first secret on this node, and run this again. If the secret is lost, revoke these sessions or wait for them to expire")
         });
         not_first
             .into_iter()
@@ -252,6 +252,6 @@ fn partly_done(problem: &Problem) -> Problem {
     let cause = problems::cause_in(problem).trim_start_matches("nothing was done: ");
     Problem::new(
         Kind::OutcomeUnknown,
-        format!("the rewrap has stopped: {cause}. Keep all cluster secrets, and run it again"),
+        format!("the rewrap was interrupted: {cause}. Keep all cluster secrets, and run it again"),
     )
 }

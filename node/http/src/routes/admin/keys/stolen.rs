@@ -270,7 +270,7 @@ impl ReplaceSecret {
             )
         };
         if is_done {
-            still_there("the record of what has ended", done)?;
+            still_there("the record of what was revoked", done)?;
         }
         let index = done.map_or(cluster.applied(), |done| done.index);
         if let Some(done) = done.filter(|done| written == Some(done.index)) {
@@ -357,8 +357,9 @@ fn not_replaced(problem: Problem) -> Problem {
     }
     Problem::new(
         Kind::Conflict,
-        "the old secret gives sessions away, and a member of an earlier release cannot end only these; nothing was done. \
-         Upgrade and start all nodes first, or do not keep the sessions",
+        "the old secret exposes some sessions, and a member that runs an earlier release cannot \
+         revoke only those; no changes were made. Upgrade and start all nodes first, or do not \
+         keep the sessions",
     )
 }
 
@@ -389,8 +390,10 @@ fn must_be_new(state: &State, secret_id: &[u8; 8]) -> Result<(), Problem> {
     let id = hex(secret_id);
     let why = || {
         format!(
-            "nothing was done: {id}, the first cluster secret of this node, already encrypts the signing keys. If it has leaked, put a new one \
-             first in the settings of all nodes, restart them one by one, and try again. If it is new, because the keys were rewrapped, set rewrapped"
+            "no changes were made: {id}, this node's first cluster secret, already encrypts the \
+             signing keys. If it has leaked, put a new secret first in the settings of all nodes, \
+             restart them one at a time, and try again. If it is the new secret and the keys have \
+             already been rewrapped, set rewrapped"
         )
     };
     if is_old {

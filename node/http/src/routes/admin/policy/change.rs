@@ -238,7 +238,7 @@ impl PolicyChange {
             && self.settings.sessions_per_user_mode == Some(LimitName::Refuse)
         {
             return Err(Problem::field(
-                "sessions_per_user_mode: refuse needs a limit; set sessions_per_user_max too",
+                "sessions_per_user_mode: refuse requires a limit; set sessions_per_user_max too",
             ));
         }
         let broken = policy.broken_rules(self.settings.preset, timing);

@@ -81,7 +81,7 @@ impl WriteRequest for ChangePolicy {
         let expected = match change.version {
             Some(version) if !in_header.allows(version) => {
                 return Err(Problem::field(
-                    "If-Match and the member version differ; send one of them",
+                    "If-Match and the version field differ; send only one of them",
                 ));
             }
             Some(version) => Expected::only(version),
@@ -142,7 +142,7 @@ impl WriteRequest for ChangePolicy {
                 }
             }
         }
-        let detail = "other requests changed the policy at the same time; nothing was done. Retry";
+        let detail = "other requests changed the policy at the same time, so this change was not applied. Retry";
         Err(Problem::new(Kind::Overloaded, detail).mark_final().into())
     }
 
