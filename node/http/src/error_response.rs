@@ -40,7 +40,7 @@ pub(crate) enum ErrorRecipient {
     },
 }
 
-/// An error of the OAuth routes.
+/// An error from an OAuth route.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct OAuthError<'a> {
     error: &'static str,
@@ -49,7 +49,7 @@ pub(crate) struct OAuthError<'a> {
     request_id: &'a str,
 }
 
-/// An error for a login provider. `err` and `description` are those of RFC 8935.
+/// An error returned to an identity provider. `err` and `description` are defined by RFC 8935.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ProviderError<'a> {
     #[serde(flatten)]

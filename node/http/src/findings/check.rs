@@ -4,35 +4,36 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "FindingLevel")]
 pub enum Level {
-    /// Something does not work.
+    /// Something is not working.
     Failure,
-    /// Logins go on, but an operator should act.
+    /// Logins still work, but an operator should take action.
     Warning,
-    /// There is nothing to do.
+    /// No action is needed.
     Ok,
 }
 
-/// The result of a check. Text between backticks is a command or a name. Times are in RFC 3339.
+/// The result of a diagnostic check. Text in backticks is a command or a name. Timestamps use RFC
+/// 3339.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// The name of the check. It is stable; the texts are not.
+    /// The name of the check. Names are stable, but the messages may change between releases.
     pub name: String,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
-    /// A few words, for a header.
+    /// A short label for use in a page header.
     pub summary: String,
-    /// What is the case.
+    /// The condition that was detected.
     pub title: String,
-    /// What that means for users.
+    /// The effect on users.
     pub effect: String,
-    /// What to do, in steps.
+    /// The steps to fix the problem.
     pub remedy: Vec<String>,
 }
 

@@ -22,17 +22,17 @@ use tokio::sync::watch;
 /// include them all.
 const NAMED_MAX: usize = 64;
 
-/// How far a revocation must have spread before the response.
+/// How far a revocation must propagate before the node responds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Confirm")]
 #[serde(rename_all = "snake_case")]
 pub enum ConfirmLevel {
-    /// The revocation is durable: a majority of the nodes has stored it. Strict requests refuse
-    /// what was revoked, on any node.
+    /// The revocation is durable, because a quorum has stored it. Strict reads on any node reject
+    /// the revoked credentials.
     #[default]
     Quorum,
-    /// No node and no verifier accepts what was revoked, except verifiers that accept while stale:
-    /// `unbounded` lists them. The node responds after `max_staleness` at the latest.
+    /// No node or verifier accepts the revoked credentials, except for unbounded verifiers, which
+    /// are listed in `unbounded`. The node responds within `max_staleness`.
     Everywhere,
 }
 
@@ -185,45 +185,45 @@ pub struct Confirmation {
     /// `true`: every node and every verifier is accounted for. `false`: the request waited until
     /// the longest lease had expired.
     pub early: bool,
-    /// The time from the request to the confirmation, microseconds.
+    /// The time from the request to the confirmation, in microseconds.
     pub elapsed_us: u64,
-    /// Nodes and verifiers that did not acknowledge the revocation. The request waited until their
-    /// leases had expired, so they do not accept what was revoked.
+    /// Nodes and verifiers that did not acknowledge the revocation. The request waited for their
+    /// leases to expire, so they no longer accept the revoked credentials.
     pub waited_for: Vec<WaitedFor>,
-    /// Verifiers that accept while stale and did not acknowledge the revocation. They may still
-    /// accept what was revoked.
+    /// Verifiers that accept JWTs while stale and did not acknowledge the revocation. They may
+    /// still accept the revoked credentials.
     pub unbounded: Vec<Unbounded>,
-    /// How many further groups of verifiers could not be counted and are missing in `unbounded`.
+    /// The number of additional verifier groups that could not be counted and are omitted from
+    /// `unbounded`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unbounded_more: u64,
 }
 
-/// What one node has reported while a confirmation runs.
+/// One node's progress during a confirmation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeProgress {
     pub node_id: NodeId,
-    /// Whether the node has applied the revocation; `null` if it has not answered.
+    /// Whether the node has applied the revocation, or `null` if it has not responded.
     pub applied: Option<bool>,
-    /// The verifiers that follow the node; `null` before it has applied the revocation.
+    /// The verifiers connected to the node, or `null` until the node has applied the revocation.
     pub verifiers: Option<VerifierProgress>,
-    /// Microseconds from the request until the node reported that it has applied the revocation.
-    /// The node holds that report back for its verifiers, at most 0.5 s.
+    /// The time in microseconds from the request until the node reported applying the revocation.
+    /// The node delays this report by up to 0.5 s while it waits for its verifiers.
     pub applied_after_us: Option<u64>,
-    /// Microseconds from the request until the node reported that its verifiers refuse too, except
-    /// unbounded ones. `null` if that report never came: then the leases had expired after
-    /// `confirmed.elapsed_us`.
+    /// The time in microseconds from the request until the node reported that its verifiers, except
+    /// unbounded ones, also reject the credentials. `null` if that report never arrived, in which
+    /// case the leases had expired after `confirmed.elapsed_us`.
     pub refused_after_us: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct VerifierProgress {
     pub acked: u64,
-    /// They may accept what was revoked until their lease expires.
+    /// The number of verifiers that may accept the revoked credentials until their lease expires.
     pub waiting: u64,
     pub lease_expired: u64,
     pub unbounded: u64,
-    /// The names of the API keys of those that have not acknowledged; not of all, if there are
-    /// many.
+    /// The API key names of the verifiers that have not acknowledged. A long list is truncated.
     pub api_keys: Vec<String>,
 }
 
@@ -289,8 +289,8 @@ pub struct WaitedFor {
     pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
-    /// The number of verifiers. For a node that did not answer: how many followed it when it last
-    /// answered. Absent if unknown.
+    /// The number of verifiers, omitted if unknown. For a node that did not respond, this is the
+    /// number that were connected when it last responded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verifiers: Option<u64>,
 }
@@ -301,7 +301,7 @@ pub struct Unbounded {
     pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
-    /// The number of verifiers; absent if unknown.
+    /// The number of verifiers, omitted if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verifiers: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -10,14 +10,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How recent the data in the answer must be.
+/// How up to date the response must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// The node answers from memory, at most `max_staleness` behind the cluster.
+    /// The node responds from memory, which is at most `max_staleness` behind the cluster.
     Local,
-    /// The node asks a majority first. The answer includes every write that was acknowledged before
-    /// the request.
+    /// The node checks with a quorum first, so the response reflects every write that was
+    /// acknowledged before the request.
     Strict,
 }
 

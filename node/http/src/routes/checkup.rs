@@ -19,18 +19,19 @@ use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How the cluster is, as far as that concerns the caller.
+/// The parts of the cluster's health that are relevant to the caller.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Checkup {
-    /// The node that answers.
+    /// The responding node.
     pub node_id: NodeId,
-    /// Its cluster; `null` before it has one.
+    /// The node's cluster, or `null` if it has not joined one yet.
     pub cluster_id: Option<AsText<ClusterId>>,
     /// Cluster time.
     pub now: AsText<Moment>,
-    /// The verdict on the cluster, the worst first. With an API key, the other findings follow.
+    /// The cluster findings, most severe first. If the request has an API key, the other findings
+    /// follow.
     pub findings: Vec<Finding>,
-    /// Where clients reach the members.
+    /// The addresses at which clients can reach the members.
     pub nodes: Vec<NodeListeners>,
     /// The API key of the request.
     pub key: Option<KeyFacts>,
@@ -43,13 +44,13 @@ pub struct NodeListeners {
     pub node_id: NodeId,
     /// Its `api` listener.
     pub api: String,
-    /// Its `redis` listener; `null` if that is off, or the member did not answer.
+    /// Its `redis` listener, or `null` if the listener is disabled or the member did not respond.
     pub redis: Option<String>,
-    /// The same for its Sentinel.
+    /// Its Sentinel listener, or `null` if the listener is disabled or the member did not respond.
     pub sentinel: Option<String>,
-    /// The listeners that speak TLS; `null` if the member did not answer.
+    /// The listeners that use TLS, or `null` if the member did not respond.
     pub tls: Option<Vec<String>>,
-    /// Whether it runs on the machine of the node that answers.
+    /// Whether it runs on the same machine as the responding node.
     pub is_on_same_machine: bool,
 }
 
@@ -60,13 +61,14 @@ pub struct KeyFacts {
     pub name: String,
     /// Its scopes.
     pub scopes: Vec<String>,
-    /// The scopes of a new application that it does not have.
+    /// The scopes that a new application's key would have but that this key lacks.
     pub lacks: Vec<String>,
-    /// From when the secret that was sent is refused.
+    /// When the secret sent with this request expires.
     pub expires_at: Option<AsText<Moment>>,
-    /// `aud`; `null` if the key belongs to no added application, and can choose it.
+    /// The `aud` claim, or `null` if the key does not belong to a registered application and can
+    /// therefore choose the audience.
     pub audience: Option<String>,
-    /// `iss`; `null` until the cluster has formed.
+    /// The `iss` claim, or `null` until the cluster has formed.
     pub issuer: Option<String>,
 }
 

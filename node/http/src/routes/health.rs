@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Headers that a proxy adds to the request of another machine.
 const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
 
-/// A condition that the process needs to be ready, or that its operator should know of.
+/// A condition that is either required for readiness or reported for the operator's information.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
     pub name: String,

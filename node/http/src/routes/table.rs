@@ -103,20 +103,20 @@ use RouteAccess::{AnyKey, Client, Metrics, Open, Provider, Proxy, Scope as Needs
 
 #[rustfmt::skip]
 routes! {
-    /// Start, check, change and end sessions.
+    /// Create, validate, update, and revoke sessions.
     "Sessions" {
-        /// Starts a session.
+        /// Creates a session.
         ///
-        /// Only this response shows the session token. Keep it in the user's cookie. If the user
-        /// has as many sessions as the policy allows, the node ends the oldest one or refuses the
-        /// start, as the policy says.
+        /// The session token is returned only in this response, so store it in the user's cookie.
+        /// If the user has reached the policy's session limit, the node either evicts the oldest
+        /// session or rejects the request, depending on the policy.
         POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::StartSession>,
             takes StartRequest, up to SettingAndData, gives 201 SessionAnswer<'static>,
             or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysClosed TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
-        /// Checks a credential, and returns its session and a fresh JWT.
+        /// Validates a credential and returns its session and a fresh JWT.
         POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
             => sessions::authenticate,
             takes AuthenticateRequest, gives 200 SessionAnswer<'static>,
@@ -124,143 +124,148 @@ routes! {
                 SigningKeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict
                 IdempotencyKeyReused FirstAnswerGone TooManyIdempotentWrites];
 
-        /// Ends sessions.
+        /// Revokes sessions.
         ///
-        /// An unknown or ended session is no error: `revoked` does not count it. Only a dry run
-        /// takes `consistency`, and its default is `strict`.
+        /// An unknown or ended session is not an error, and it is not counted in `revoked`. The
+        /// `consistency` parameter is allowed only in a dry run, where it defaults to `strict`.
         ///
         /// With `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response
-        /// is a stream of Server-Sent Events. If `Accept` allows JSON too, the response is the
-        /// usual one. While you wait, events `progress` show which nodes and verifiers have
-        /// acknowledged. The last event is `ended`, with the usual response, or `problem`, with
-        /// `status`, `code` and `detail`. If neither comes, the connection has failed: repeat the
-        /// request with the same `Idempotency-Key`.
+        /// is a stream of Server-Sent Events. If `Accept` also allows JSON, the node returns the
+        /// regular response. While the request is in progress, `progress` events report which nodes
+        /// and verifiers have acknowledged the revocation. The last event is either `ended`, which
+        /// contains the regular response, or `problem`, which contains `status`, `code`, and
+        /// `detail`. If neither event arrives, the connection has failed, and you should retry with
+        /// the same `Idempotency-Key`.
         POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
             => write::<sessions::RevokeSessions>, takes RevokeRequest, gives 200 SessionsEnded;
 
-        /// Explains the session of a credential.
+        /// Explains why a session or credential is accepted or rejected.
         POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::Explain>,
             takes ExplainRequest, gives 200 Explained<'static>, or [UnknownSession];
 
-        /// Shows which rule has ended a session, or will end it.
+        /// Returns the rule that ended or will end a session.
         GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::Explain>, gives 200 Explained<'static>, or [UnknownSession];
 
-        /// Shows a session, even after its end.
+        /// Returns a session, even if it has ended.
         GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowSession>, gives 200 SessionAnswer<'static>, or [UnknownSession];
 
-        /// Changes the attributes and claims of a session, or adds a factor.
+        /// Updates a session's attributes and claims, or adds a factor.
         ///
-        /// With `"apply": "now"`, the response also has `index`, `position`, `elapsed_ms` and
-        /// `older_verifiers`. With `"confirm": "everywhere"`, it also has `confirmed`.
+        /// With `"apply": "now"`, the response also includes `index`, `position`, `elapsed_ms`, and
+        /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
         PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::ChangeSession>,
             takes ChangeRequest, gives 200 SessionAnswer<'static>,
             or [UnknownSession SessionEnded VersionMismatch];
 
-        /// Ends a session.
+        /// Revokes a session.
         ///
-        /// `reason`, `confirm` and the response are those of `POST /v1/sessions/revoke`.
+        /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
         DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
             => write::<sessions::EndSession>,
             may take EndRequest, gives 200 SessionsEnded, or [VersionMismatch];
 
-        /// Returns the data beside a session.
+        /// Returns a session's data.
         ///
-        /// `ETag` is the version of the data. Without data, or after the end of the session, the
-        /// response is 404 `data_not_found`.
+        /// `ETag` contains the version of the data. If the session has no data or has ended, the
+        /// node returns 404 `data_not_found`.
         GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowData>, gives 200, or [UnknownSession NoData];
 
-        /// Stores the body as the data beside a session.
+        /// Stores the request body as the session's data.
         ///
-        /// The body has any content type, and up to `session_data_max_bytes` of the policy. `ETag`
-        /// is the new version. Send `If-Match`, so that two requests do not overwrite each other's
-        /// changes. The data and the session have separate versions.
+        /// The body can have any content type, and its size is limited by the policy's
+        /// `session_data_max_bytes`. `ETag` contains the new version. Send `If-Match` to prevent
+        /// concurrent requests from overwriting each other's changes. The data is versioned
+        /// separately from the session.
         ///
-        /// A session of the `redis` listener keeps its user: the node refuses data that names
-        /// another user with 409.
+        /// You cannot change the user of a session that was stored through the `redis` listener. If
+        /// the data identifies a different user, the node returns 409.
         PUT "/v1/sessions/{session_id}/data" API Needs(SessionsWrite), Write, []
             => write::<sessions::StoreData>,
             up to Data, gives 204,
             or [UnknownSession SessionEnded VersionMismatch UnsupportedMediaType];
 
-        /// Lists the sessions of a user, oldest first.
+        /// Lists a user's sessions, oldest first.
         GET "/v1/users/{user_id}/sessions" BOTH Needs(SessionsRead), Read, ["status" "limit" "cursor" "consistency"]
             => read::<sessions::ListSessions>, gives 200 SessionPage<'static>;
 
-        /// Lists the sessions of a user whose id is in the query.
+        /// Lists a user's sessions, with the user ID in the query string.
         ///
-        /// The response is that of `GET /v1/users/{user_id}/sessions`. Use this route for the user
-        /// ids `.` and `..`. Browsers, many URL libraries and some proxies remove them from a path,
-        /// even as `%2E%2E`.
+        /// The response is the same as for `GET /v1/users/{user_id}/sessions`. Use this route for
+        /// the user IDs `.` and `..`, which browsers, many URL libraries, and some proxies remove
+        /// from paths, even when encoded as `%2E%2E`.
         GET "/v1/users/sessions" BOTH Needs(SessionsRead), Read, ["user_id" "status" "limit" "cursor" "consistency"]
             => read::<sessions::ListSessions>, gives 200 SessionPage<'static>;
     }
 
-    /// A user sees where they are logged in, and logs out a lost phone. Your application's server
-    /// calls these routes for the user, with `Authorization: Bearer <session token>` and without an
-    /// API key. The node refuses a JWT with `token_invalid`, because every service gets the JWT. It
-    /// refuses the token of a visitor with the same code.
+    /// These routes let users see where they are logged in and log out a device, such as a lost
+    /// phone. Your application's server calls them on the user's behalf, with
+    /// `Authorization: Bearer <session token>` and no API key. The node rejects a JWT with
+    /// `token_invalid`, because every service receives the JWT. It rejects the token of an
+    /// anonymous session with the same code.
     ///
-    /// A session reaches only the sessions of the same user that the same application has started.
-    /// All others do not exist for it. To end a user's sessions in all applications, send `user_id`
-    /// to `POST /v1/sessions/revoke`.
+    /// A session can access only sessions that belong to the same user and were created by the same
+    /// application. All other sessions appear not to exist. To revoke a user's sessions in all
+    /// applications, send `user_id` to `POST /v1/sessions/revoke`.
     "Devices" {
-        /// Lists the active sessions of the user.
+        /// Lists the user's active sessions.
         ///
-        /// There is one page. If the user has more than 1,000 sessions, it has some of the newest.
+        /// The list is not paginated. If the user has more than 1,000 sessions, it contains a
+        /// subset of the newest ones.
         GET "/v1/devices" API User, Read, ["limit" "consistency"]
             => read::<sessions::ListDevices>, gives 200 DeviceList;
 
-        /// Logs out one device, or all but the one that asks.
+        /// Logs out one device, or all devices except the caller's.
         ///
-        /// An unknown session, or that of another user, is no error: `revoked` does not count it.
-        /// The revocation has the reason `ended by the user`. A session can end itself. A
-        /// repetition of that request then gets 401 `session_revoked`.
+        /// An unknown session or another user's session is not an error, and it is not counted in
+        /// `revoked`. The revocation's reason is `ended by the user`. A session can revoke itself,
+        /// in which case a retry of the request returns 401 `session_revoked`.
         POST "/v1/devices/end" API User, Write, []
             => write::<sessions::EndDevices>, takes EndDevicesRequest, gives 200 SessionsEnded;
     }
 
-    /// A service verifies the signature with the public keys, and gets the revocations from the
-    /// feed. The Rust library `curfew-verifier` and the process `curfew verifier` do both.
-    /// `verifier/docs/feed-protocol.md` describes the messages, and shows how to write a verifier.
+    /// To verify a JWT, a service checks its signature against the public keys and follows the
+    /// revocation feed. The `curfew-verifier` Rust library and the `curfew verifier` sidecar do
+    /// both. `verifier/docs/feed-protocol.md` describes the messages and explains how to write a
+    /// verifier.
     "Verifying JWTs" {
-        /// Lists the revocations that a verifier must know.
+        /// Lists the revocations that a verifier must enforce.
         ///
-        /// The default of `consistency` is `local`. A node that is not fresh answers too, and
-        /// `fresh` says so.
+        /// `consistency` defaults to `local`. A stale node also responds, with `fresh` set to
+        /// `false`.
         GET "/v1/revocations" BOTH Needs(RevocationsRead), Read, ["after" "limit" "cursor" "nonce" "consistency"]
             => revocations::list, gives 200 RevocationList;
 
-        /// Sends each revocation as a Server-Sent Event.
+        /// Streams revocations as Server-Sent Events.
         ///
-        /// The header `Last-Event-ID` has the effect of `after`.
+        /// The `Last-Event-ID` header has the same effect as `after`.
         GET "/v1/revocations/stream" API Needs(RevocationsRead), Watch, ["after" "ack" "stale" "accept_seconds" "nonce"]
             => revocations::stream, gives 200, or [TooManyStreams];
 
-        /// Lists everything that ended after a position, for a restore from a backup.
+        /// Lists everything that ended after a position, for use when restoring a backup.
         ///
-        /// Services that verify JWTs use the stream instead. The node always asks a majority first.
-        /// It refuses the API key of an added application, because the export shows the users of
-        /// all applications.
+        /// Services that verify JWTs should use the stream instead. The node always checks with a
+        /// quorum first. It rejects the API key of a registered application, because the export
+        /// includes the users of all applications.
         ///
-        /// The response is 409 `conflict` if the cluster no longer has everything since `after`, or
-        /// does not know that position. It is also 409 after more than 100,000 revocations or
-        /// 500,000 changed sessions. Then make a new backup.
+        /// The node returns 409 `conflict` if the cluster no longer has everything since `after`,
+        /// if it does not recognize that position, or if there have been more than 100,000
+        /// revocations or 500,000 changed sessions. In these cases, create a new backup.
         GET "/v1/revocations/export" API Needs(RevocationsRead), Read, ["after" "until"]
             => admin::export::export, gives 200 ExportPart, or [Conflict];
 
-        /// Acknowledges the revocations up to an index, for a verifier.
+        /// Acknowledges that a verifier has applied the revocations up to an index.
         POST "/v1/revocations/ack" API Needs(RevocationsRead), Watch, []
             => revocations::ack,
             takes AckRequest, gives 200 AckResponse, or [UnknownSubscriber];
 
         /// Returns the public keys.
         ///
-        /// Scripts in web pages may read them too.
+        /// Cross-origin requests from web pages are allowed.
         GET "/.well-known/jwks.json" API Open, Watch, ["alg"]
             => oauth::jwks::jwks, gives 200 Map<String, Value>, or [SigningKeysClosed];
 
@@ -268,109 +273,117 @@ routes! {
         GET "/keys/{kid}.pem" API Open, Watch, []
             => oauth::jwks::pem, gives 200, or [UnknownSigningKey SigningKeysClosed];
 
-        /// Returns the certificate of the cluster's CA.
+        /// Returns the cluster's CA certificate.
         ///
-        /// The response is 404 `ca_not_found` if the cluster has none.
+        /// If the cluster has no CA, the node returns 404 `ca_not_found`.
         GET "/ca.pem" BOTH Open, Watch, []
             => ca::pem, gives 200, or [NoCa];
     }
 
-    /// For clients that know only the issuer. A client sends its API key as Bearer, as Basic (the
-    /// name or id of the key, and the key), or as `client_id` and `client_secret` in the form.
-    /// Errors have `error` and `error_description` (RFC 6749), and `code`. After a wrong API key,
-    /// `WWW-Authenticate` has the scheme that the client used.
+    /// Standard endpoints for clients that are configured with only the issuer. A client sends its
+    /// API key as a bearer token, with Basic authentication (the key's name or ID, and the key), or
+    /// as `client_id` and `client_secret` in the form. Errors contain `error` and
+    /// `error_description` (RFC 6749), plus `code`. If the API key is invalid, `WWW-Authenticate`
+    /// contains the scheme that the client used.
     "OAuth" {
-        /// Returns the metadata of the issuer (RFC 8414).
+        /// Returns the issuer's metadata (RFC 8414).
         ///
-        /// All addresses begin with the issuer. So the issuer must be a URL at which clients reach
-        /// the nodes: `curfew policy set issuer=URL`.
+        /// All URLs in the metadata begin with the issuer, so the issuer must be a URL at which
+        /// clients can reach the nodes. Set it with `curfew policy set issuer=URL`.
         ///
-        /// An issuer may have a path, such as `https://example.com/id`. Its metadata is then also
-        /// at `/.well-known/oauth-authorization-server/id` and at
-        /// `/id/.well-known/oauth-authorization-server`. All routes of `api` are also below `/id`,
-        /// so a proxy can pass on the path as it is.
+        /// The issuer can include a path, such as `https://example.com/id`. The metadata is then
+        /// also served at `/.well-known/oauth-authorization-server/id` and
+        /// `/id/.well-known/oauth-authorization-server`. All `api` routes are also served under
+        /// `/id`, so a proxy can forward the path unchanged.
         GET "/.well-known/oauth-authorization-server" API Open, Watch, []
             => oauth::endpoints::metadata, gives 200 Metadata<'static>, or [NotFormed];
 
-        /// Returns the same metadata, at the path where OpenID clients look for it.
+        /// Returns the issuer's metadata at the OpenID Connect discovery path.
         ///
-        /// This route also exists with the path of the issuer.
+        /// This route is also served under the issuer's path.
         GET "/.well-known/openid-configuration" API Open, Watch, []
             => oauth::endpoints::metadata, gives 200 Metadata<'static>, or [NotFormed];
 
-        /// Shows whether a JWT or a session token is valid, and its claims (RFC 7662).
+        /// Returns whether a JWT or session token is valid, along with its claims (RFC 7662).
         ///
-        /// The node returns no new JWT, and does not extend the session. The default of
-        /// `consistency` is `local`.
+        /// The node does not issue a new JWT or extend the session. `consistency` defaults to
+        /// `local`.
         ///
         /// The response is `{"active": false}` if the credential is unknown or no longer valid, or
-        /// if the session is not for your application. The application of your API key must have
-        /// started the session, or be in its `audience`. An added application must have started it.
+        /// if the session is not for your application. Your API key's application must either have
+        /// created the session or be in its `audience`. A registered application must have created
+        /// the session.
         POST "/oauth2/introspect" API Client(SessionsRead), Read, ["consistency"]
             => oauth::endpoints::introspect, gives 200 Introspected;
 
-        /// Ends the session of a JWT or a session token (RFC 7009).
+        /// Revokes the session that a JWT or session token belongs to (RFC 7009).
         ///
-        /// The response is 200 for an unknown credential too. It is 400 `unauthorized_client` if
-        /// the session is not for your application, by the rule of `POST /oauth2/introspect`.
+        /// The node returns 200 even for an unknown credential. It returns 400
+        /// `unauthorized_client` if the session is not for your application, using the same rule as
+        /// `POST /oauth2/introspect`.
         POST "/oauth2/revoke" API Client(SessionsRevoke), Write, []
             => write::<oauth::endpoints::RevokeToken>, gives 200 Introspected, or [ForeignToken];
     }
 
-    /// A proxy asks a node about each request of a user.
+    /// Lets a reverse proxy authenticate each user request with a node.
     "Proxies" {
-        /// Tells a proxy whether a user's request may pass.
+        /// Tells a reverse proxy whether to allow a user's request.
         ///
-        /// The proxy may use any method, and any path that begins with `/v1/forward-auth/`. It
-        /// forwards the user's `Authorization` and `Cookie`, and adds its own API key as
+        /// The proxy can use any method and any path that begins with `/v1/forward-auth/`. It
+        /// forwards the user's `Authorization` and `Cookie` headers and adds its own API key in
         /// `Curfew-Api-Key`.
         ///
-        /// 200: the request may pass. 401: the user must log in; with the code `invalid_request`,
-        /// the request has valid credentials of two users. 403: the node cannot decide, or refuses
-        /// the API key of the proxy.
+        /// A 200 response allows the request. A 401 response means that the user must log in; if
+        /// the code is `invalid_request`, the request contains valid credentials for two different
+        /// users. A 403 response means that the node cannot decide or has rejected the proxy's API
+        /// key.
         ///
-        /// The request may have several cookies with the name in `Curfew-Cookie`, and an
-        /// `Authorization` of the application's own. Only session tokens and JWTs of Curfew count.
-        /// One that has ended does no harm beside a valid one.
+        /// The request can contain several cookies with the name given in `Curfew-Cookie`, as well
+        /// as an `Authorization` header that is meant for the application. Only Curfew session
+        /// tokens and JWTs are considered. An ended credential is ignored if the request also
+        /// contains a valid one.
         ///
-        /// The cookie can also have a token of your own, percent-encoded or not. If the cookie is
-        /// signed, as `<token>.<signature>` or Express's `s:<token>.<signature>`, the part before
-        /// the signature counts too.
+        /// The cookie can also contain a custom session token, with or without percent-encoding. If
+        /// the cookie is signed, as in `<token>.<signature>` or Express's `s:<token>.<signature>`,
+        /// the part before the signature is also checked.
         ///
-        /// `curfew verifier` has the same route at `/forward-auth`, and does not ask a node for
+        /// `curfew verifier` serves the same route at `/forward-auth` without contacting a node for
         /// each request.
         GET "/v1/forward-auth" API Proxy(SessionsRead), Watch, []
             => forward_auth::ask, gives 200;
     }
 
-    /// Logouts at your login provider end sessions here, and webhooks tell other systems of each
-    /// revocation. `docs/use/providers.md` and `docs/use/webhooks.md` explain them.
+    /// Logouts at your identity provider revoke sessions in Curfew, and webhooks notify other
+    /// systems of each revocation. See `docs/use/providers.md` and `docs/use/webhooks.md`.
     "Providers and webhooks" {
-        /// Receives a token of OpenID Connect Back-Channel Logout.
+        /// Receives an OpenID Connect Back-Channel Logout token.
         ///
-        /// The response comes after the commit, and is 200 also if no session has ended. The node
-        /// tries for 30 s, even if the caller has gone. If no known key fits, the node fetches the
-        /// keys, at most every 10 s. In between it responds at once, and checks the token again after
-        /// the next fetch.
+        /// The node responds after the logout is committed, and returns 200 even if no session was
+        /// revoked. It keeps trying for 30 s, even if the caller disconnects. If no known key
+        /// matches the token, the node fetches the provider's keys, at most once every 10 s.
+        /// Between fetches, it responds immediately and checks the token again after the next
+        /// fetch.
         POST "/v1/providers/{provider}/logout" API Provider, Watch, [] => providers::logout, gives 200;
-        /// Receives a Security Event Token of Shared Signals (RFC 8935).
+        /// Receives a Shared Signals Security Event Token (RFC 8935).
         ///
-        /// The node treats it like a logout token. It acknowledges events that end no session too.
+        /// The node handles it like a logout token. Events that do not revoke a session are also
+        /// acknowledged.
         POST "/v1/providers/{provider}/events" API Provider, Watch, [] => providers::events, gives 202;
         /// Lists the providers.
         GET "/admin/v1/providers" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::providers::list, gives 200 ProviderList;
         /// Adds a provider.
         ///
-        /// Your key also needs `sessions:revoke`. The node fetches the provider's metadata and keys,
-        /// and responds with 400 if it cannot. The leader then links the stored sessions that have an
-        /// ID token. A provider with the same name, issuer, client id and application gets the new settings.
+        /// Also requires the `sessions:revoke` scope. The node fetches the provider's metadata and
+        /// keys, and returns 400 if it cannot. The leader then links the stored sessions that
+        /// contain an ID token. If a provider with the same name, issuer, client ID, and
+        /// application exists, its settings are replaced.
         POST "/admin/v1/providers" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::providers::ProviderCreation>,
             takes ProviderRequest, gives 201 ProviderAdded, or [UnknownApplication];
         /// Removes a provider.
         ///
-        /// The sessions keep their links. They count again for a provider with the same issuer, client
-        /// id and application.
+        /// Sessions keep their links, which take effect again if you add a provider with the same
+        /// issuer, client ID, and application.
         DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::providers::ProviderRemoval>, gives 200 WritePosition, or [UnknownProvider];
         /// Lists the webhooks, without their secrets.
@@ -378,134 +391,140 @@ routes! {
             => read::<admin::webhooks::ListWebhooks>, gives 200 WebhookList;
         /// Adds a webhook.
         ///
-        /// Your key also needs `revocations:read`. The receiver gets the revocations from now on.
+        /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
+        /// revocations.
         POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::webhooks::WebhookCreation>,
             takes WebhookRequest, gives 201 WebhookShown, or [UnknownApplication];
-        /// Removes a webhook, and the messages that wait for it.
+        /// Removes a webhook and its queued messages.
         DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::webhooks::WebhookRemoval>, gives 200 WritePosition, or [UnknownWebhook];
-        /// Makes the node that you ask send a message of the type `webhook.test`.
+        /// Sends a `webhook.test` message from the node that handles the request.
         POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Watch, [] => admin::webhooks::test,
             may take Nothing, gives 200 WebhookTested, or [UnknownWebhook];
-        /// Gives a webhook a new secret.
+        /// Rotates a webhook's secret.
         ///
-        /// Your key also needs `revocations:read`. The secret before it signs too, for a day.
+        /// Also requires the `revocations:read` scope. For one day, messages are also signed with
+        /// the previous secret.
         POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::webhooks::WebhookRotation>, may take Nothing, gives 200 WebhookShown, or [UnknownWebhook];
-        /// Replaces the further headers of a webhook, such as `Authorization`.
+        /// Replaces a webhook's custom headers, such as `Authorization`.
         POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::webhook_messages::HeadersChange>, takes WebhookHeadersRequest, gives 200 WritePosition, or [UnknownWebhook Conflict];
-        /// Shows the messages that the receiver of a webhook gets next.
+        /// Returns the next messages that a webhook will deliver.
         ///
-        /// Your key also needs `revocations:read`.
+        /// Also requires the `revocations:read` scope.
         GET "/admin/v1/webhooks/{webhook}/next" ADMIN Needs(AdminRead), Read, [] => admin::webhook_messages::next,
             gives 200 NextMessages, or [UnknownWebhook];
-        /// Skips the next messages of a webhook.
+        /// Skips a webhook's next messages.
         ///
-        /// The receiver then gets `events.dropped`.
+        /// The receiver is then sent an `events.dropped` message.
         POST "/admin/v1/webhooks/{webhook}/skip" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::webhook_messages::MessageSkip>, takes SkipRequest, gives 200 WritePosition, or [UnknownWebhook Conflict];
-        /// Ends the pause of a webhook, or its wait after a failure.
+        /// Resumes a webhook that is paused or waiting to retry.
         POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::webhooks::WebhookResumption>, may take Nothing, gives 200 WritePosition, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics and this document.
     "Health" {
-        /// Describes this API as an OpenAPI 3.1 document, for tools that generate clients.
+        /// Returns this API's OpenAPI 3.1 document, for tools that generate clients.
         GET "/openapi.json" API Open, Watch, []
             => show_table, gives 200 Map<String, Value>;
 
-        /// Responds with 200 while the process runs.
+        /// Returns 200 while the process is running.
         ///
-        /// `?verbose` changes nothing.
+        /// `?verbose` has no effect.
         GET "/livez" BOTH Open, Watch, ["verbose"]
             => health::livez, gives 200 Readiness;
 
-        /// Responds with 200 if this node should get requests, else with 503.
+        /// Returns 200 if this node is ready to serve requests, and 503 otherwise.
         ///
-        /// `?verbose` adds the conditions. If other machines can reach the listener, also through a
-        /// proxy, the node adds them only for an API key with the scope `admin:read`.
+        /// `?verbose` includes the individual conditions. If other machines can reach the listener,
+        /// directly or through a proxy, the conditions are included only for an API key with the
+        /// `admin:read` scope.
         GET "/readyz" BOTH Open, Watch, ["verbose"]
             => health::readyz, gives 200 Readiness, or [ApiKeyInvalid InsufficientScope];
 
-        /// Returns the findings that concern an API key, and the facts that `curfew doctor` needs.
+        /// Returns the findings that are relevant to an API key, and the information that
+        /// `curfew doctor` needs.
         ///
-        /// A node that is not fresh answers too. Without `admin:read`, the response has nothing
-        /// about other applications, no peer addresses, and no reasons in the words of a member.
+        /// A stale node also responds. Without `admin:read`, the response omits other applications,
+        /// peer addresses, and the error messages reported by members.
         GET "/v1/findings" BOTH AnyKey, Watch, []
             => checkup::for_key, gives 200 Checkup;
 
-        /// Returns the same as `GET /v1/findings`, without `key` and stored sessions.
+        /// Returns the same response as `GET /v1/findings`, without `key` or the findings about
+        /// stored sessions.
         ///
-        /// If other machines can reach the listener, also through a proxy, the request needs an API
-        /// key with the scope `admin:read`. But a node that is not fresh refuses every console, so
-        /// it gives its verdict to any caller. That verdict has no `nodes`, and none of the details
-        /// that need `admin:read`.
+        /// If other machines can reach the listener, directly or through a proxy, the request
+        /// requires an API key with the `admin:read` scope. However, because a stale node rejects
+        /// all console sessions, it returns its findings to any caller. That response omits `nodes`
+        /// and the details that require `admin:read`.
         GET "/verdict" ADMIN Open, Watch, []
             => checkup::without_key,
             gives 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
 
-        /// Returns the metrics as Prometheus text.
+        /// Returns metrics in the Prometheus text format.
         ///
-        /// With the setting `admin.metrics_public`, the request needs no API key.
+        /// If `admin.metrics_public` is enabled, no API key is required.
         GET "/metrics" ADMIN Metrics, Watch, []
             => health::metrics, gives 200;
     }
 
-    /// The cookie of the console stands for the API key that has signed in. The node accepts the
-    /// cookie only on `admin`, only in requests from the console's own page, and only without
-    /// `Authorization`.
+    /// The console's cookie represents the API key that was used to sign in. The node accepts the
+    /// cookie only on the `admin` listener, only in requests from the console's own page, and only
+    /// if there is no `Authorization` header.
     "Console" {
-        /// Returns the page of the console.
+        /// Returns the console page.
         GET "/console" ADMIN Open, Watch, []
             => console::page::page, gives 200;
 
-        /// Signs in: exchanges the API key for the cookie.
+        /// Signs in by exchanging an API key for a cookie.
         ///
-        /// Only the page can do this. Other clients use the API key itself.
+        /// Only the console page can call this route. Other clients use the API key directly.
         POST "/console/session" ADMIN Needs(AdminRead), Write, []
             => write::<console::sign_in::SignIn>, may take Nothing, gives 201 SignedIn<'static>;
 
-        /// Shows the name, the id and the scopes of the API key.
+        /// Returns the API key's name, ID, and scopes.
         GET "/console/session" ADMIN Needs(AdminRead), Watch, []
             => console::sign_in::signed_in, gives 200 SignedIn<'static>;
 
-        /// Signs out: ends the session of the cookie.
+        /// Signs out by revoking the cookie's session.
         DELETE "/console/session" ADMIN Needs(AdminRead), Write, []
             => write::<console::sign_in::SignOut>, gives 200 SignedIn<'static>;
 
-        /// Returns a file of the page.
+        /// Returns one of the console's static files.
         GET "/console/{file}" ADMIN Open, Watch, []
             => console::page::file, gives 200, or [NoRoute];
     }
 
     /// Members, invitations, the leader and snapshots.
     "Cluster" {
-        /// Shows the cluster as this node sees it.
+        /// Returns the cluster's status as seen by this node.
         ///
-        /// The default of `consistency` is `local`. Then the node answers without a leader too.
+        /// `consistency` defaults to `local`, in which case the node responds even if there is no
+        /// leader.
         GET "/admin/v1/cluster" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::cluster::cluster, gives 200 ClusterShape;
 
-        /// Tries now to form the cluster that the settings of this node describe.
+        /// Immediately tries to form the cluster described in this node's settings.
         ///
-        /// Without this request, the node tries by itself. If a condition is not met, the response
-        /// is 409 with the reason.
+        /// The node also does this automatically. If a precondition is not met, the node returns
+        /// 409 with the reason.
         POST "/admin/v1/cluster/init" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::FormCluster>, may take Nothing, gives 200 ClusterShape;
 
-        /// Adds a node as a learner, which has no vote.
+        /// Adds a node as a learner, which does not vote.
         POST "/admin/v1/cluster/members" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AddMember>,
             takes NewMemberRequest, gives 202 MembershipChanged;
 
-        /// Makes a learner a voter.
+        /// Promotes a learner to a voter.
         POST "/admin/v1/cluster/members/{id}/promote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::PromoteMember>,
             may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
 
-        /// Makes a voter a learner.
+        /// Demotes a voter to a learner.
         POST "/admin/v1/cluster/members/{id}/demote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::DemoteMember>,
             may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
@@ -517,18 +536,18 @@ routes! {
             => write::<admin::cluster::ReplaceMember>,
             takes ReplaceRequest, gives 200 MembershipChanged, or [UnknownMember];
 
-        /// Lets an empty node that has `id` in its settings join again.
+        /// Allows an empty node that is configured with `id` to rejoin.
         ///
-        /// The node gets a new id, which `member` shows. If it has the address of a member that
-        /// does not answer, the cluster removes that member. If no such node asks to join within 10
-        /// s, the response is 409.
+        /// The node is assigned a new ID, which is returned in `member`. If it has the same address
+        /// as an unresponsive member, the cluster removes that member. If no such node asks to join
+        /// within 10 s, the response is 409.
         POST "/admin/v1/cluster/members/{id}/admit" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AdmitNode>,
             may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
 
         /// Removes a member.
         ///
-        /// No node can use its id again.
+        /// Its ID can never be reused.
         DELETE "/admin/v1/cluster/members/{id}" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::RemoveMember>,
             gives 200 MembershipChanged, or [UnknownMember];
@@ -537,9 +556,9 @@ routes! {
         GET "/admin/v1/cluster/invitations" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::invitations::ListInvitations>, gives 200 InvitationList;
 
-        /// Creates an invitation, with which new nodes can join by `curfew join`.
+        /// Creates an invitation that lets new nodes join with `curfew join`.
         ///
-        /// The API key needs every scope, because a member can do everything.
+        /// The API key must have every scope, because a member has full access to the cluster.
         POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), CertainWrite, []
             => write::<admin::invitations::NewInvitation>,
             may take InviteRequest, gives 201 InvitationCreated;
@@ -549,37 +568,37 @@ routes! {
             => write::<admin::invitations::RevokeInvitation>,
             gives 200 WritePosition, or [UnknownInvitation];
 
-        /// Transfers the leadership to another voter.
+        /// Transfers leadership to another voter.
         POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::TransferLead>,
             may take TransferRequest, gives 200 MembershipChanged, or [UnknownMember];
 
-        /// Makes the node that you ask write a snapshot now.
+        /// Creates a snapshot on the node that handles the request.
         POST "/admin/v1/cluster/snapshots" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::BuildSnapshot>, may take Nothing, gives 200 SnapshotBuilt;
     }
 
     /// The settings that all nodes share. `docs/reference/policy.md` explains each of them.
     "Policy" {
-        /// Shows the settings that all nodes share.
+        /// Returns the settings that all nodes share.
         GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::policy::ShowPolicy>, gives 200 PolicyAnswer<PolicyShape<'static>>;
 
-        /// Explains the settings: what each does, its unit, its bounds, and whether it can be
-        /// `null`.
+        /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
         GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Watch, []
             => admin::policy::settings, gives 200 SettingList;
 
-        /// Does the same as `PATCH`, for older clients.
+        /// An alias for `PATCH`, for older clients.
         PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::policy::ChangePolicy>,
             takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
 
-        /// Changes the settings that you send, all in one step, and no others.
+        /// Atomically updates the specified settings, leaving all others unchanged.
         ///
-        /// With `dry_run`, the response shows what would change, and nothing changes. While a
-        /// member runs an earlier release, `issuer`, `jwt_typ` and `audit_entries_max` change only
-        /// alone. With other changes, the response is 409 `conflict`.
+        /// With `dry_run`, the response shows what would change without applying it. While any
+        /// member runs an earlier release, `issuer`, `jwt_typ`, and `audit_entries_max` must each
+        /// be changed in a separate request. Combining one of them with other changes returns 409
+        /// `conflict`.
         PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::policy::ChangePolicy>,
             takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
@@ -588,18 +607,18 @@ routes! {
     /// Signing keys, the CA, applications, API keys, cluster secrets, backups, imports and the
     /// audit log.
     "Keys" {
-        /// Lists the signing keys, without their private parts.
+        /// Lists the signing keys, without their private keys.
         GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::keys::keyring::ListSigningKeys>, gives 200 KeyringShape;
 
-        /// Makes the next signing key sign.
+        /// Rotates to the next signing key.
         POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::keyring::SigningKeyRotation>,
             may take RotateRequest, gives 200 KeyringChanged, or [NextKeyTooYoung];
 
         /// Withdraws a signing key after a leak.
         ///
-        /// Nodes and verifiers then refuse all JWTs that the key has signed.
+        /// Nodes and verifiers then reject all JWTs signed with that key.
         POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::keyring::SigningKeyWithdrawal>,
             may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownSigningKey];
@@ -608,14 +627,14 @@ routes! {
         GET "/admin/v1/ca" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::keys::ca::ShowCa>, gives 200 CaList;
 
-        /// Adds the next CA, and returns the list.
+        /// Adds the next CA and returns the list of CAs.
         ///
-        /// The steps to a new CA are `add`, `activate` and `retire`. A step out of order gets 409
-        /// `conflict`.
+        /// To rotate the CA, call `add`, `activate`, and `retire`, in that order. A step that is
+        /// out of order returns 409 `conflict`.
         POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::ca::AddCa>, may take Nothing, gives 200 CaList, or [NoCa];
 
-        /// Lets the next CA sign.
+        /// Activates the next CA for signing certificates.
         POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::ca::ActivateCa>, may take Nothing, gives 200 CaList, or [NoCa];
 
@@ -625,7 +644,7 @@ routes! {
 
         /// Deletes all CAs.
         ///
-        /// The nodes then make a new one.
+        /// The nodes then create a new CA.
         POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::ca::ResetCa>, may take Nothing, gives 200 CaList, or [NoCa];
 
@@ -633,17 +652,17 @@ routes! {
         GET "/admin/v1/applications" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::applications::list, gives 200 ApplicationList;
 
-        /// Adds an application with its first API key.
+        /// Registers an application and creates its first API key.
         ///
-        /// Your key also needs the four scopes that the new key gets: `sessions:read`,
-        /// `sessions:write`, `sessions:revoke` and `revocations:read`.
+        /// Your key must also have the four scopes that are granted to the new key:
+        /// `sessions:read`, `sessions:write`, `sessions:revoke`, and `revocations:read`.
         POST "/admin/v1/applications" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::applications::ApplicationCreation>,
             takes ApplicationRequest, gives 201 ApplicationShown, or [UnknownApplication];
 
-        /// Shows an application.
+        /// Returns an application.
         ///
-        /// Its `connection` has `YOUR_API_KEY` in place of the key.
+        /// Its `connection` contains `YOUR_API_KEY` in place of the key.
         GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::applications::ShowApplication>,
             gives 200 ApplicationShown, or [UnknownApplication];
@@ -656,21 +675,23 @@ routes! {
             => write::<admin::applications::ApplicationRemoval>,
             gives 200 WritePosition, or [UnknownApplication];
 
-        /// Shows the fields of an application, and the names of the fields in its stored sessions.
+        /// Returns an application's field settings and the field names found in its stored
+        /// sessions.
         ///
-        /// The response never has their values. The application need not be an added one.
+        /// The response never includes field values. The application does not have to be
+        /// registered.
         GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
             => admin::fields::show, gives 200 FieldsShape, or [UnknownApplication];
 
-        /// Replaces the fields of an application, and how Curfew treats its keys.
+        /// Updates an application's field settings and how Curfew treats its keys.
         ///
-        /// The leader then reads the stored sessions again. The response waits for that for up to 2
-        /// s, and is that of `GET`.
+        /// The leader then reindexes the stored sessions. The node waits up to 2 s for the reindex
+        /// and returns the same response as `GET`.
         POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::fields::ChangeFields>,
             takes FieldsRequest, gives 200 FieldsShape, or [UnknownApplication];
 
-        /// Lists the sessions that an import has brought from one source.
+        /// Lists the sessions that were imported from a source.
         GET "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read, ["source" "cursor"]
             => admin::import::imported, gives 200 ImportedPage, or [NoLeader];
 
@@ -680,12 +701,12 @@ routes! {
 
         /// Creates an API key.
         ///
-        /// Your key also needs each scope that the new key gets. Only this response shows the new
-        /// key.
+        /// Your key must also have every scope that is granted to the new key. The new key is
+        /// returned only in this response.
         POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::api_keys::ApiKeyCreation>, takes NewKeyRequest, gives 201 ApiKeyShown;
 
-        /// Shows an API key, without its secret.
+        /// Returns an API key, without its secret.
         GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::api_keys::ShowApiKey>, gives 200 ApiKeyShown, or [UnknownApiKey];
 
@@ -694,121 +715,123 @@ routes! {
             => write::<admin::api_keys::ApiKeyRevocation>,
             gives 200 WritePosition, or [UnknownApiKey];
 
-        /// Gives an API key a new secret.
+        /// Rotates an API key's secret.
         ///
-        /// Your key also needs each scope of the rotated key.
+        /// Your key must also have every scope of the rotated key.
         POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::api_keys::ApiKeyRotation>,
             may take RotateKeyRequest, gives 200 ApiKeyShown, or [UnknownApiKey];
 
-        /// Encrypts all that the cluster secret protects with the first secret of the node that you
-        /// ask.
+        /// Re-encrypts everything that the cluster secret protects, using this node's first secret.
         ///
-        /// The node visits all stored sessions before it answers. After an error, send the request
-        /// again.
+        /// The node scans all stored sessions before it responds. If the request fails, retry it.
         POST "/admin/v1/secrets/rewrap" ADMIN Needs(AdminKeys), Write, []
             => write::<admin::keys::secrets::KeyRewrap>,
             may take Nothing, gives 200 Rewrapped, or [SecretLacking];
 
-        /// Ends everything that a thief can use with a copy of the data and the cluster secret.
+        /// Replaces a compromised cluster secret and revokes the exposed credentials.
         ///
-        /// The API key needs every scope. If an earlier request has done this for the same secret,
-        /// the response shows its result, and nothing changes.
+        /// This revokes everything that an attacker could use with a copy of the data and the
+        /// cluster secret. The API key must have every scope. If an earlier request already did
+        /// this for the same secret, the node returns that result and makes no changes.
         POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), CertainWrite, []
             => write::<admin::keys::stolen::ReplaceSecret>,
             takes ReplaceSecretRequest, gives 200 SecretReplaced, or [SecretLacking];
 
-        /// Sends a backup.
+        /// Streams a backup.
         ///
-        /// If the connection ends early, the backup is incomplete. `curfew backup check` finds
-        /// that.
+        /// If the connection closes early, the backup is incomplete, which `curfew backup check`
+        /// detects.
         ///
-        /// The node counts the backup in its log and metrics when it has sent all of it. To count
-        /// it only when you have stored it, send the header `Curfew-Backup-Counts: when-stored`. If
-        /// the response has the same header, call `POST /admin/v1/backup/stored` afterwards. If the
-        /// response lacks the header, the node had no majority, and the backup does not count.
+        /// By default, the node records the backup in its log and metrics once it has sent all of
+        /// it. To record it only after you have stored it, send the header
+        /// `Curfew-Backup-Counts: when-stored`. If the response includes the same header, call
+        /// `POST /admin/v1/backup/stored` afterward. If it does not, the node had no quorum, and
+        /// the backup is not recorded as successful.
         POST "/admin/v1/backup" ADMIN Needs(AdminKeys), Read, []
             => admin::backup::make, may take BackupRequest, gives 200;
 
-        /// Tells the node that you have stored a backup.
+        /// Notifies the node that you have stored a backup.
         POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Watch, []
             => admin::backup::stored, takes StoredRequest, gives 200 BackupCounted;
 
-        /// Takes over sessions of another store, as `curfew import` reads them from a Redis.
+        /// Imports sessions from another store, such as those that `curfew import` reads from
+        /// Redis.
         ///
-        /// You can repeat a request: what is stored already stays as it is.
+        /// Requests are safe to retry, because sessions that are already stored are left unchanged.
         ///
-        /// From the first request on, the cluster remembers the logouts of the application, so that
-        /// no later request undoes one. It forgets them 7 days after the last request, at a million
-        /// logouts, and at a restore. Then it answers 409 to a request with `source` and without
-        /// `anew`.
+        /// Starting with the first request, the cluster tracks the application's logouts so that a
+        /// later request cannot undo one. It stops tracking them 7 days after the last request,
+        /// after a million logouts, or after a restore. From then on, a request with `source` but
+        /// without `anew` returns 409.
         POST "/admin/v1/sessions/import" ADMIN Needs(AdminWrite), Write, []
             => write::<admin::import::ImportSessions>,
             takes ImportRequest, up to ManySessions, gives 200 ImportAnswer, or [Conflict NoLeader];
 
-        /// Lists the entries of the audit log, oldest first.
+        /// Lists audit log entries, oldest first.
         ///
-        /// With `key_name`, a page can have fewer entries than `limit`, or none. Continue until
+        /// With `key_name`, a page may contain fewer than `limit` entries, or none. Continue until
         /// `next_cursor` is `null`.
         GET "/admin/v1/audit" ADMIN Needs(AdminRead), Read, ["after" "limit" "cursor" "key_name" "consistency"]
             => read::<admin::audit::ListAudit>, gives 200 AuditPage;
 
-        /// Shows the counters of the session actors of this node.
+        /// Returns this node's session actor counters.
         GET "/admin/v1/actors" ADMIN Needs(AdminRead), Watch, []
             => admin::cluster::actors, gives 200 ActorsSeen;
     }
 
-    /// For the console and other tools of operators. These routes show the sessions of all
-    /// applications. So an API key with `own_sessions` cannot have their scope `admin:read`.
+    /// Routes for the console and other operator tools. They expose the sessions of all
+    /// applications, so an API key with `own_sessions` cannot have the `admin:read` scope that they
+    /// require.
     "Search, activity and receipts" {
-        /// Lists the sessions of a user or of an address with their devices, the newest start
-        /// first.
+        /// Lists the sessions of a user or IP address with their devices, newest first.
         ///
-        /// The API key also needs `sessions:read`. Send `user_id` or `ip_address`. A list by
-        /// address is a search, and costs as much as `POST /admin/v1/search`.
+        /// Also requires the `sessions:read` scope. Send either `user_id` or `ip_address`. Listing
+        /// by address performs a search and is as expensive as `POST /admin/v1/search`.
         GET "/admin/v1/sessions" ADMIN Needs(AdminRead), Read, ["user_id" "ip_address" "status" "limit" "cursor" "consistency"]
             => admin::sessions::list, gives 200 DevicePage<'static>;
 
-        /// Shows one session with its device.
+        /// Returns a session with its device.
         ///
-        /// The API key also needs `sessions:read`.
+        /// Also requires the `sessions:read` scope.
         GET "/admin/v1/sessions/{session_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::sessions::ShowDevice>,
             gives 200 DeviceAnswer<'static>, or [UnknownSession];
 
-        /// Finds users by a part of their id, and addresses.
+        /// Searches for users by partial ID, and for IP addresses.
         ///
-        /// The API key also needs `sessions:read`. The request changes nothing.
+        /// Also requires the `sessions:read` scope. The request is read-only.
         ///
-        /// A search visits every stored session, a few hundred at a time, so that writes go on. A
-        /// node runs two searches at a time. Further ones wait up to 5 s, then get 503. So send the
-        /// next search when the last one is answered.
+        /// A search scans every session, a few hundred at a time, so that it does not block writes.
+        /// A node runs at most two searches concurrently. Additional searches wait up to 5 s and
+        /// then fail with 503, so wait for each search to finish before sending the next one.
         POST "/admin/v1/search" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::sessions::search::search, takes SearchRequest, gives 200 SearchResult;
 
-        /// Shows the logins and logouts of the whole cluster in the last hour.
+        /// Returns the logins and logouts across the cluster in the last hour.
         ///
-        /// Without the scope `sessions:read`, `newest_logins` and `newest_logouts` are empty.
+        /// Without the `sessions:read` scope, `newest_logins` and `newest_logouts` are empty.
         GET "/admin/v1/activity" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::activity::ShowActivity>, gives 200 ActivityShape<'static>;
 
-        /// Shows the receipt of a revocation with `confirm=everywhere`, on any node.
+        /// Returns the receipt of a revocation with `confirm=everywhere`, from any node.
         ///
-        /// If the receipt names a user or a session, the API key also needs `sessions:read`. The
-        /// default of `consistency` is `local`.
+        /// If the receipt identifies a user or a session, the `sessions:read` scope is also
+        /// required. `consistency` defaults to `local`.
         ///
-        /// The node stores a receipt just after its response to the revocation. A request for a
-        /// receipt that is on its way waits up to 2 s. If the node fails in between, the receipt is
-        /// lost, but the revocation is not. On `admin`, the node also keeps the receipt if the
-        /// client closes the connection before the confirmation.
+        /// The node stores a receipt just after it responds to the revocation. A request for a
+        /// pending receipt waits up to 2 s. If the node fails in between, the receipt is lost, but
+        /// the revocation is not. On `admin`, the node stores the receipt even if the client
+        /// disconnects before the confirmation.
         ///
-        /// The cluster keeps the newest 1,000 receipts of calls on `admin`, and the newest 1,000 of
-        /// calls on `api`. They outlive the records of the sessions, with user id and address.
-        /// Backups have them, and a restored cluster shows them under their old positions.
+        /// The cluster retains the newest 1,000 receipts for calls on `admin` and the newest 1,000
+        /// for calls on `api`. Receipts contain the user ID and IP address and outlive the session
+        /// records. They are included in backups, and a restored cluster serves them under their
+        /// original positions.
         ///
-        /// Each node writes at most 10 receipts a second for `api`, and 200 for `admin`. Further
-        /// revocations get none. A revocation that ended no session gets none. Nor does any
-        /// revocation while a member runs an earlier release.
+        /// Each node writes at most 10 receipts per second for `api` and 200 for `admin`.
+        /// Revocations beyond that rate have no receipt. There is also no receipt if no session was
+        /// revoked or if any member runs an earlier release.
         GET "/admin/v1/receipts/{position}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::receipts::show, gives 200 ReceiptShape<'static>, or [UnknownReceipt];
     }

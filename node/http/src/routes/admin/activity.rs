@@ -119,46 +119,47 @@ pub(crate) struct ActivityShape<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     now: Moment,
-    /// From when on this node has counted. It keeps the figures in memory, so it begins again when
-    /// it starts, or installs a snapshot.
+    /// When this node started counting. The counts are kept in memory, so they reset when the node
+    /// restarts or installs a snapshot.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     since: Moment,
-    /// This includes the sessions of visitors. Sessions of the console count nowhere.
+    /// Includes anonymous sessions. Console sessions are excluded from all counts.
     active_sessions: u64,
-    /// How many of the active sessions have no user.
+    /// The number of active sessions that are anonymous.
     active_visitors: u64,
-    /// The sessions that started for a user, except imported ones.
+    /// The number of sessions created for a user, excluding imported sessions.
     logins: u64,
-    /// The sessions that ended as `revoked`, also by the limit per user.
+    /// The number of sessions that ended as `revoked`, including those evicted by the per-user
+    /// limit.
     logouts: u64,
     step_seconds: u64,
-    /// At most 360 steps, oldest first. The last step is still running.
+    /// Up to 360 intervals, oldest first. The last interval is still in progress.
     points: Vec<PointShape>,
-    /// At most 8.
+    /// The most recent logins, up to 8.
     newest_logins: Vec<SessionDevice<'a>>,
-    /// At most 8.
+    /// The most recent logouts, up to 8.
     newest_logouts: Vec<LogoutShape<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "ActivityPoint")]
 struct PointShape {
-    /// When the step begins.
+    /// The start of the interval.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     at: Moment,
-    /// The active sessions at the end of the step.
+    /// The number of active sessions at the end of the interval.
     active: u64,
-    /// How many of them have no user.
+    /// The number of those sessions that are anonymous.
     visitors: u64,
     logins: u64,
     logouts: u64,
-    /// The JWTs that this node has signed. All other figures are the same on every node.
+    /// The number of JWTs that this node signed. All other counts are the same on every node.
     jwts: u64,
 }
 
-/// A revocation, and how many sessions it has ended.
+/// A revocation and the number of sessions that it revoked.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Logout")]
 struct LogoutShape<'a> {
@@ -171,7 +172,7 @@ struct LogoutShape<'a> {
     #[serde(serialize_with = "display_if_there")]
     #[schemars(with = "Option<String>")]
     receipt: Option<Position>,
-    /// With the scope `session`: that session, while its record is kept.
+    /// If the scope is `session`, the revoked session, as long as its record is retained.
     device: Option<SessionDevice<'a>>,
 }
 

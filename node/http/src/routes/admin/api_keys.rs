@@ -300,7 +300,7 @@ fn handed_over(
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ApiKeyShown {
     pub api_key: ApiKeyShape,
-    /// The secret. Only the responses to a creation and to a rotation have it.
+    /// The secret. It is returned only when the key is created or rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -322,7 +322,8 @@ pub struct ApiKeyShape {
     pub created_by: String,
     pub expires_at: Option<AsText<Moment>>,
     pub rotated_at: Option<AsText<Moment>>,
-    /// Until when the secret from before the last rotation is still valid; `null` if it is not.
+    /// When the secret from before the last rotation stops being valid, or `null` if it is no
+    /// longer valid.
     pub overlap_until: Option<AsText<Moment>>,
     pub last_used_at: Option<AsText<Moment>>,
 }
@@ -403,24 +404,25 @@ impl CheckedApiKey {
 pub struct NewKeyRequest {
     /// A unique name. It appears in records, such as the audit log.
     pub name: String,
-    /// The `client_id` of the sessions that the key starts. The default is the name. A key for an
-    /// added application always has `own_sessions`, and no scope that begins with `admin`.
+    /// The `client_id` of the sessions that the key creates. Defaults to the name. A key for a
+    /// registered application always has `own_sessions` and cannot have any `admin` scope.
     pub application: Option<String>,
     pub scopes: Vec<String>,
-    /// `true`: the key can act only on sessions that its own application has started. For this key,
-    /// all others do not exist. Only the revocation feed shows the revocations of all sessions. The
-    /// key can have no scope that begins with `admin`.
+    /// If `true`, the key can access only sessions created by its own application, and all other
+    /// sessions appear not to exist. The revocation feed still includes the revocations of all
+    /// sessions. The key cannot have any `admin` scope.
     pub own_sessions: Option<bool>,
-    /// `true`: your application gives each login a new session id. Then a request that is still
-    /// running cannot bring an ended login back. For applications that keep their sessions in
-    /// Curfew by the Redis protocol.
+    /// Set to `true` if your application generates a new session ID at each login. An in-flight
+    /// request then cannot restore an ended login. Applies to applications that use the
+    /// Redis-compatible endpoint.
     pub new_key_at_login: Option<bool>,
-    /// When the key expires. Send this or `expires_at`. By default, the key never expires.
+    /// The time until the key expires. Send either this field or `expires_at`. By default, the key
+    /// never expires.
     pub expires_in_seconds: Option<u64>,
     pub expires_at: Option<DateTime>,
 }
 
-/// How long the old secret stays valid after the rotation. The default is 0.
+/// How long the old secret remains valid after the rotation. Defaults to 0.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateKeyRequest {

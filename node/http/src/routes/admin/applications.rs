@@ -38,23 +38,23 @@ const AUDIENCE_MAX_BYTES: usize = 255;
 pub struct ApplicationShape {
     /// The `client_id` of its sessions.
     pub name: String,
-    /// `aud` of its JWTs.
+    /// The `aud` claim of its JWTs.
     pub audience: String,
-    /// The other applications in which a user id means the same person.
+    /// The other applications in which a user ID refers to the same person.
     pub shares_users_with: Vec<String>,
     /// The names of its API keys.
     pub api_keys: Vec<String>,
-    /// The names of the other API keys that can read, change or end its sessions. The root key always
-    /// can.
-    pub reached_by: Vec<String>,
-    /// The names of the other API keys that can start sessions with its audience. The root key
+    /// The names of other API keys that can read, update, or revoke its sessions. The root key
     /// always can.
+    pub reached_by: Vec<String>,
+    /// The names of other API keys that can create sessions with its audience. The root key always
+    /// can.
     pub audience_named_by: Vec<String>,
-    /// How many of its sessions are active, or have ended and still have a record.
+    /// The number of its sessions that are active or that have ended but are still retained.
     #[serde(default)]
     #[schemars(!default)]
     pub sessions: u64,
-    /// How many of these have a user.
+    /// The number of those sessions that have a user.
     #[serde(default)]
     #[schemars(!default)]
     pub sessions_with_user: u64,
@@ -125,7 +125,7 @@ pub struct ApplicationList {
     pub applications: Vec<ApplicationShape>,
 }
 
-/// One application. The response that adds it also has its first API key.
+/// An application. When the application is added, the response also includes its first API key.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ApplicationShown {
     /// The application.
@@ -136,7 +136,7 @@ pub struct ApplicationShown {
     /// The secret of that key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// How it connects to the cluster.
+    /// The settings that the application needs to connect to the cluster.
     pub connection: ConnectionShape,
 }
 
@@ -191,15 +191,16 @@ impl ReadRequest for ShowApplication {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplicationRequest {
-    /// A unique name: the `client_id` of its sessions. Sessions that have this `client_id` already
-    /// belong to it.
+    /// A unique name, used as the `client_id` of its sessions. Existing sessions with this
+    /// `client_id` become part of the application.
     pub name: String,
-    /// `aud` of its JWTs. The default is the name. It cannot be the audience of another
-    /// application, or the cluster's default.
+    /// The `aud` claim of its JWTs. Defaults to the name. It must differ from the cluster's default
+    /// audience and from the audience of every other application.
     pub audience: Option<String>,
-    /// An application in which a user id means the same person.
+    /// Another application in which a user ID refers to the same person.
     pub shares_users_with: Option<String>,
-    /// The option `new_key_at_login` of its first API key: each login gets a new session id.
+    /// Sets `new_key_at_login` on its first API key, which declares that each login gets a new
+    /// session ID.
     pub new_key_at_login: Option<bool>,
 }
 

@@ -5,13 +5,13 @@ use curfew_service::error::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The last success and the last error, of all nodes.
+/// The most recent success and error across all nodes.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AttemptsShape {
     pub last_success_at: Option<String>,
     pub last_error_at: Option<String>,
     pub last_error: Option<String>,
-    /// Whether no success has followed the last error.
+    /// Whether the most recent error has not been followed by a success.
     pub is_failing: bool,
 }
 

@@ -20,9 +20,10 @@ const COMPARED_MAX: usize = 10_000;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage<Entry = AuditShape> {
     pub entries: Vec<Entry>,
-    /// The last entry of the whole log.
+    /// The last entry in the entire audit log.
     pub head: ChainEnd,
-    /// The last entry that was deleted because of the policy; index 0 if none was.
+    /// The last entry that was deleted under the retention policy. The index is 0 if none has been
+    /// deleted.
     pub deleted: ChainEnd,
     pub next_cursor: Option<String>,
 }
@@ -34,41 +35,44 @@ pub struct ChainEnd {
     pub hash: String,
 }
 
-/// An entry. `hash` is the SHA-256 of the other members: as JSON without spaces, sorted by name.
+/// An audit log entry. `hash` is the SHA-256 of the other fields, serialized as JSON without
+/// whitespace and sorted by name.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditShape {
     #[serde(flatten)]
     pub link: AuditLink,
     /// The cluster time of the response.
     pub at: AsText<Moment>,
-    /// The name of the API key; `-` for an unknown one. If a user ends devices, this is the user's
-    /// session id.
+    /// The name of the API key, or `-` for an unknown key. When a user logs out devices, this is
+    /// the user's session ID.
     pub key_name: String,
-    /// `null` for an unknown API key, and for the root key.
+    /// `null` for an unknown API key and for the root key.
     pub key_id: Option<AsText<ApiKeyId>>,
-    /// The address of the client, or of a proxy that is not trusted.
+    /// The address of the client, or of the proxy if the proxy is not trusted.
     pub client: String,
-    /// The method of the route, or `REDIS`.
+    /// The HTTP method, or `REDIS`.
     pub method: String,
-    /// The path of the route, or the Redis command. Braces stand for a value that was no valid id.
+    /// The request path or the Redis command. A placeholder in braces replaces any value that was
+    /// not a valid ID.
     pub path: String,
-    /// What the call selected, such as `user_id ann` or the changed settings.
+    /// The target of the call, such as `user_id ann` or the settings that were changed.
     pub target: Option<String>,
-    /// The caller's reason.
+    /// The reason provided by the caller.
     pub reason: Option<String>,
     pub request_id: String,
-    /// The HTTP status, also for Redis. 499: the client left first, so the outcome is unknown.
+    /// The HTTP status, which is also set for Redis commands. 499 means that the client
+    /// disconnected first, so the outcome is unknown.
     pub status: u16,
     /// The error code.
     pub code: Option<String>,
-    /// The number of equal calls that the entry stands for.
+    /// The number of identical calls that this entry represents.
     pub count: u64,
 }
 
 // The members that put an entry into the chain.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditLink {
-    /// The place of the entry in the audit log, from 1.
+    /// The entry's sequence number in the audit log, starting at 1.
     pub index: u64,
     /// The hash of the previous entry.
     pub previous: String,

@@ -32,7 +32,8 @@ const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
 /// How many parts of about 1 MiB wait for a slow client.
 const PARTS_WAITING_MAX: usize = 2;
 
-/// What encrypts the backup: `passphrase` or, without it, the first cluster secret of the node.
+/// The backup is encrypted with `passphrase` or, if that is omitted, with the node's first cluster
+/// secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {

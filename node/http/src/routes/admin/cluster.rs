@@ -278,7 +278,7 @@ async fn record_for_retries(call: &Call, index: LogIndex) -> AppliedWrite {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceRequest {
-    /// The id of that node.
+    /// The ID of the replacement node.
     pub by: NodeId,
 }
 
@@ -286,8 +286,8 @@ pub struct ReplaceRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// The default is the voter with the most complete log. Voters with a bad disk or a wrong clock
-    /// then come last.
+    /// Defaults to the voter with the most complete log. Voters with a disk or clock problem are
+    /// chosen last.
     pub node_id: Option<NodeId>,
 }
 
@@ -348,11 +348,11 @@ fn member_id(call: &Call) -> Result<NodeId, Problem> {
 #[serde(deny_unknown_fields)]
 pub struct NewMemberRequest {
     pub node_id: NodeId,
-    /// The host and the port of its `peer` listener.
+    /// The host and port of the node's `peer` listener.
     pub peer: String,
-    /// The host and the port of its `api` listener.
+    /// The host and port of the node's `api` listener.
     pub api: String,
-    /// The cluster then admits only the disk with this id.
+    /// If set, the cluster admits the node only if its data store has this ID.
     pub store_uuid: Option<String>,
 }
 
@@ -402,26 +402,28 @@ pub struct ClusterShape {
     pub node_id: NodeId,
     pub leader: Option<LeaderShape>,
     pub term: u64,
-    /// The leaders that this node has seen since it started: the newest first, at most 16.
+    /// The leaders that this node has seen since it started, newest first, up to 16.
     #[serde(default)]
     #[schemars(!default)]
     pub recent_leaders: Vec<LeaderSeenShape>,
-    /// How many more voters may fail before the cluster stops; `null` if no leader answered.
+    /// The number of additional voter failures that the cluster can tolerate, or `null` if no
+    /// leader responded.
     pub failure_tolerance: Option<usize>,
-    /// The members that run an earlier release, or that this node has never heard. Until they are
-    /// upgraded, the cluster uses nothing that they could not read. Absent if there are none.
+    /// The members that run an earlier release or that this node has never heard from. Until they
+    /// are upgraded, the cluster does not use any format that they cannot read. Omitted if there
+    /// are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_releases: Vec<NodeId>,
     pub members: Vec<MemberShape>,
     pub node: NodeShape,
-    /// Why the node belongs to no cluster yet.
+    /// Why the node has not joined a cluster yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
-    /// A report for each application that keeps sessions by the Redis protocol. Absent if there are
+    /// A report for each application that uses the Redis-compatible endpoint. Omitted if there are
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
-    /// The verdict: what is wrong with the cluster, the worst first; or the one finding `healthy`.
+    /// The cluster's problems, most severe first, or the single finding `healthy`.
     #[serde(default)]
     #[schemars(!default)]
     pub findings: Vec<Finding>,
@@ -510,34 +512,34 @@ pub struct MemberShape {
     pub peer: String,
     pub api: String,
     pub store_uuid: AsText<StoreUuid>,
-    /// Whether the member answers the leader. If no leader answered: whether it answers this node.
+    /// Whether the member is responding to the leader or, if no leader responded, to this node.
     pub reachable: Option<bool>,
-    /// When the member was last heard, to about a second; `null` while it answers, or if that is
-    /// not known. If neither the leader nor this node has heard it, this is when this node first
-    /// saw the leader.
+    /// When the member last responded, accurate to about a second. `null` if it is responding or
+    /// the time is unknown. If neither the leader nor this node has heard from it, this is when
+    /// this node first saw the leader.
     pub unreachable_since: Option<AsText<Moment>>,
     pub matched_index: Option<LogIndex>,
     pub lag_ms: Option<u64>,
     pub clock_offset_ms: Option<i64>,
-    /// The round trip from the node that answers to this member, microseconds; `null` for that node
-    /// itself, and for a member that it has not measured.
+    /// The round-trip time from the responding node to this member, in microseconds. `null` for the
+    /// responding node itself and for members that it has not measured.
     pub round_trip_us: Option<u64>,
     pub version: Option<String>,
-    /// The commit from which its program was built; `null` for a release before 0.2.0.
+    /// The commit that the member's binary was built from, or `null` for releases before 0.2.0.
     pub commit: Option<String>,
     pub secret_ids: Option<Vec<String>>,
-    /// Whether the member is fresh. The member itself reports this, `staleness_ms` and `backups`.
-    /// They are `null` if it did not answer, or has an earlier release.
+    /// Whether the member is fresh. This field, `staleness_ms`, and `backups` are reported by the
+    /// member itself, and are `null` if it did not respond or runs an earlier release.
     pub fresh: Option<bool>,
     pub staleness_ms: Option<u64>,
     pub backups: Option<BackupShape>,
-    /// The names of its conditions of `/readyz` that do not hold. This and `certificates` are `null`
-    /// if it did not answer, or has an earlier release.
+    /// The names of the member's failing `/readyz` conditions. This field and `certificates` are
+    /// `null` if the member did not respond or runs an earlier release.
     pub failing: Option<Vec<String>>,
     pub certificates: Option<Vec<CertificateShape>>,
 }
 
-/// The present certificate of a listener. A time is `null` if it cannot be read, or the listener
+/// A listener's current certificate. A timestamp is `null` if it cannot be read or if the listener
 /// has no certificate yet.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CertificateShape {
@@ -559,11 +561,11 @@ impl CertificateShape {
 /// The backups of a member.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BackupShape {
-    /// The time from one scheduled backup to the next; `null` if the member makes none by itself.
+    /// The interval between scheduled backups, or `null` if the member has no backup schedule.
     pub every_seconds: Option<u64>,
-    /// When the last complete backup was made, as far as the member knows.
+    /// The time of the last complete backup that the member knows about.
     pub last_at: Option<AsText<Moment>>,
-    /// When a scheduled backup last failed since the member started, and why.
+    /// When a scheduled backup last failed since the member started. `failure` contains the reason.
     pub failed_at: Option<AsText<Moment>>,
     pub failure: Option<String>,
 }

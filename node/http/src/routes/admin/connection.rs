@@ -15,14 +15,14 @@ pub const CA_FILE: &str = "curfew-ca.pem";
 /// How many nodes a cluster needs to survive the loss of one.
 const NODES_FOR_FAILOVER: usize = 3;
 
-/// How an application connects to the cluster.
+/// The settings that an application needs to connect to the cluster.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionShape {
-    /// Its environment variables.
+    /// The application's environment variables.
     pub environment: Vec<VariableShape>,
-    /// The content of the file in `CURFEW_CA_FILE`; `null` if no node uses the CA of the cluster.
+    /// The contents of the file in `CURFEW_CA_FILE`, or `null` if no node uses the cluster's CA.
     pub ca_pem: Option<String>,
-    /// Why these values may not work on another machine, or after the loss of a node.
+    /// Reasons why these values may not work from another machine or after a node fails.
     pub warnings: Vec<String>,
 }
 

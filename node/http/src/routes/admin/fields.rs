@@ -30,35 +30,36 @@ const QUOTA_MAX_BYTES: u64 = 16 << 30;
 const WALK_WAIT_MAX: Duration = Duration::from_secs(2);
 const WALK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A missing setting stays as it is. A list has at most 16 paths, or 32 patterns.
+/// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FieldsRequest {
-    /// Where the values have the id of the user.
+    /// The paths to the user ID in a session value.
     pub user: Option<Vec<String>>,
-    /// Where they have the `User-Agent` of the browser.
+    /// The paths to the browser's `User-Agent`.
     pub browser: Option<Vec<String>>,
-    /// Where they have its IP address.
+    /// The paths to the browser's IP address.
     pub address: Option<Vec<String>>,
-    /// The keys that are no sessions.
+    /// The non-session keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plain: Option<PlainKeysShape>,
-    /// `true`: the sessions with a user that `plain` matches are logins. They end, and leave no value.
+    /// If `true`, sessions that have a user and match `plain` are treated as logins: they are
+    /// revoked, and their values are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_logins: Option<bool>,
-    /// How many bytes the plain values may have.
+    /// The maximum total size of the non-session keys, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plain_quota_bytes: Option<u64>,
-    /// Whether each login gets a new session id. It replaces the option of the API keys.
+    /// Whether each login gets a new session ID. Overrides the option on the API keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_key_at_login: Option<bool>,
-    /// `true`: change nothing, and answer with `moves`.
+    /// If `true`, nothing is changed, and the response includes `moves`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
 }
 
-/// A key is plain if it matches one of the patterns, and none of the exceptions. A pattern inside an
-/// exception counts again. Both have the syntax of `KEYS`.
+/// A key is a non-session key if it matches one of the patterns and none of the exceptions. A
+/// pattern that falls within an exception overrides that exception. Both use the syntax of `KEYS`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlainKeysShape {
@@ -67,91 +68,92 @@ pub struct PlainKeysShape {
     pub exceptions: Vec<String>,
 }
 
-/// The keys of an application, and how Curfew treats them.
+/// An application's keys and how Curfew treats them.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct KeysShape {
-    /// The keys that are no sessions.
+    /// The non-session keys.
     pub plain: PlainKeysShape,
-    /// What the plain values count for the quota.
+    /// The number of bytes that the non-session keys count toward the quota.
     pub plain_bytes: u64,
     pub plain_quota_bytes: u64,
-    /// Whether each login gets a new session id; `null`: the API key says that.
+    /// Whether each login gets a new session ID. If `null`, the API key's option applies.
     pub new_key_at_login: Option<bool>,
-    /// The shapes of the keys of the sampled sessions, the most frequent first.
+    /// The key patterns of the sampled sessions, most frequent first.
     pub shapes: Vec<ShapeOfKeys>,
-    /// `true`: there are more than the 50 shapes that `shapes` shows.
+    /// `true` if there are more patterns than the 50 listed in `shapes`.
     pub has_more_shapes: bool,
-    /// The sampled keys that look like no sessions.
+    /// Patterns for the sampled keys that don't appear to be sessions.
     pub proposed_plain: PlainKeysShape,
-    /// Whether the logins need `new_key_at_login`, and all have had new keys.
+    /// Whether the logins need `new_key_at_login` and have all used new keys so far.
     pub proposes_new_key_at_login: bool,
-    /// In a dry run: what the new patterns do to the stored keys.
+    /// In a dry run, how the new patterns would affect the stored keys.
     pub moves: Option<MovesShape>,
 }
 
-/// Keys that are alike. The pattern has `*` for each part that looks like data.
+/// A group of similar keys. In the pattern, `*` replaces each segment that looks like data.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ShapeOfKeys {
     pub pattern: String,
     pub keys: u64,
-    /// For how many the application has named no lifetime.
+    /// The number of these keys for which the application has not set a TTL.
     pub without_lifetime: u64,
-    /// In how many the login of a framework has a user.
+    /// The number of these keys that contain a framework's login with a user.
     pub with_user: u64,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct MovesShape {
-    /// The sessions that become plain values.
+    /// The number of sessions that become non-session keys.
     pub to_plain: u64,
-    /// Those of them with a user.
+    /// The number of those sessions that have a user.
     pub logins_to_plain: u64,
-    /// The plain values that become sessions.
+    /// The number of non-session keys that become sessions.
     pub to_sessions: u64,
 }
 
 /// The fields of an application.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct FieldsShape {
-    /// Where its values have the id of the user. If empty, `default_user` counts.
+    /// The paths to the user ID in a session value. If empty, `default_user` applies.
     pub user: Vec<String>,
-    /// Where they have the `User-Agent` of the browser.
+    /// The paths to the browser's `User-Agent`.
     pub browser: Vec<String>,
-    /// Where they have its IP address.
+    /// The paths to the browser's IP address.
     pub address: Vec<String>,
-    /// `redis.user_fields` of the node that answers.
+    /// The `redis.user_fields` setting of the responding node.
     pub default_user: Vec<String>,
-    /// What Curfew sees in its sessions.
+    /// A report on the application's stored sessions.
     pub stored: StoreReport,
-    /// How many sessions were read for `names`, at most 10,000.
+    /// The number of sessions sampled for `names`, up to 10,000.
     pub sampled: u64,
-    /// The fields in these sessions, the most frequent first.
+    /// The fields found in the sampled sessions, most frequent first.
     pub names: Vec<FieldName>,
-    /// `true`: the sessions have more than the 200 paths that `names` shows.
+    /// `true` if the sessions contain more paths than the 200 listed in `names`.
     pub has_more_names: bool,
-    /// The fields that look like the user and the device.
+    /// The fields that appear to identify the user and the device.
     pub proposed: ProposedFields,
-    /// The paths in `user`, `browser` and `address` that find nothing in the sampled sessions.
+    /// The paths in `user`, `browser`, and `address` that match nothing in the sampled sessions.
     #[serde(default)]
     #[schemars(!default)]
     pub unmatched: Vec<String>,
     #[serde(default)]
     #[schemars(!default)]
     pub keys: KeysShape,
-    /// The ID tokens in the sampled sessions that no provider links.
+    /// The ID tokens in the sampled sessions that are not linked to any provider.
     #[serde(default)]
     #[schemars(!default)]
     pub unlinked_id_tokens: Vec<UnlinkedIdToken>,
 }
 
-/// A kind of ID token. A visitor may have typed it into a form, so Curfew links none by itself.
+/// A kind of ID token. Curfew never links these automatically, because a visitor could have entered
+/// the token in a form.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct UnlinkedIdToken {
     pub issuer: String,
     pub client_id: String,
-    /// The path for `id_token_fields`; `null` if Curfew knows the place.
+    /// The path to use in `id_token_fields`, or `null` if Curfew already checks this location.
     pub path: Option<String>,
-    /// The command that links it.
+    /// The command that links these tokens.
     pub command: String,
 }
 
@@ -159,7 +161,7 @@ pub struct UnlinkedIdToken {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct FieldName {
     pub path: String,
-    /// How many of the sampled sessions have it.
+    /// The number of sampled sessions that contain the field.
     pub sessions: u64,
 }
 

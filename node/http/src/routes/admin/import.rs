@@ -21,28 +21,30 @@ const SESSIONS_MAX: usize = 1_000;
 /// How many applications an error names.
 const SHOWN_MAX: usize = 10;
 
-/// Sessions of another store.
+/// Sessions to import from another store.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRequest {
-    /// The application that the sessions will belong to. It must have an API key. The default is
-    /// the application of the caller's API key; the root key has none.
+    /// The application that the sessions will belong to, which must have an API key. Defaults to
+    /// the application of the caller's API key. The root key has no application.
     pub application: Option<String>,
-    /// The position of an earlier response. The node does not take over the sessions of users who
-    /// were revoked after it.
+    /// The position from an earlier response. The node skips the sessions of users who were revoked
+    /// after this position.
     pub read_after: Option<String>,
-    /// A name of the other store. Send it, so that logouts count across runs. A later run finds the
-    /// logouts in the other store with `GET /admin/v1/applications/{application}/imported`.
+    /// A name for the source store. Send it so that logouts are tracked across runs. A later run
+    /// uses `GET /admin/v1/applications/{application}/imported` to detect logouts in the source
+    /// store.
     pub source: Option<String>,
-    /// The number of the Redis database, as the label of the sessions.
+    /// The Redis database number to label the sessions with.
     pub database: Option<u16>,
-    /// `true`: the logouts since an earlier import do not count.
+    /// If `true`, logouts since an earlier import are ignored.
     pub anew: Option<bool>,
-    /// At most 1,000 sessions. The request may have 4 MiB in all.
+    /// Up to 1,000 sessions. The entire request is limited to 4 MiB.
     #[serde(default)]
     pub sessions: Vec<SessionToImport>,
-    /// The SHA-256 hashes, in Base64, of at most 1,000 keys that were deleted in the other store.
-    /// Their sessions end. A session that came without `source` stays if it has changed here.
+    /// The Base64-encoded SHA-256 hashes of up to 1,000 keys that were deleted from the source
+    /// store. Their sessions are revoked. A session that was imported without `source` is kept if
+    /// it has since changed in Curfew.
     #[serde(default)]
     pub removed: Vec<String>,
 }
@@ -50,44 +52,44 @@ pub struct ImportRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SessionToImport {
-    /// In Base64.
+    /// The key, encoded in Base64.
     pub key: String,
-    /// In Base64.
+    /// The value, encoded in Base64.
     pub value: String,
-    /// Without it, the policy decides.
+    /// If omitted, the policy determines the TTL.
     pub ttl_ms: Option<u64>,
 }
 
 /// The result of an import.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ImportAnswer {
-    /// A word for each session of the request.
+    /// The result for each session in the request.
     pub sessions: Vec<ImportResult>,
     pub removed: u64,
-    /// Why a session was not taken over.
+    /// Why a session was not imported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The application whose logouts the cluster remembers. Only for a request with `source`, and only if
-    /// no member runs an earlier release.
+    /// The application whose logouts the cluster is tracking. Included only if the request has
+    /// `source` and no member runs an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remembered_for: Option<String>,
     pub position: String,
 }
 
-/// What became of a session.
+/// The result of importing a session.
 ///
-/// `stored`, `unchanged`: the session is here.
+/// `stored`, `unchanged`: the session is in Curfew.
 ///
-/// `ended_here`, `changed_here`: a session under this key has ended here, or the application has
-/// changed it here. It stays as it is.
+/// `ended_here`, `changed_here`: a session with this key has ended in Curfew, or the application
+/// has changed it in Curfew. It is left unchanged.
 ///
-/// `revoked`: the sessions of this user were revoked after `read_after`. With `source`, every
-/// revocation since the first request counts.
+/// `revoked`: the user's sessions were revoked after `read_after`. With `source`, this applies to
+/// every revocation since the first request.
 ///
-/// `retry`: the cluster had no leader, or too much to do.
+/// `retry`: the cluster had no leader or was overloaded.
 ///
-/// `refused`: a limit of the policy is reached, or the key belongs to another application. `error`
-/// says why.
+/// `refused`: a policy limit was reached, or the key belongs to another application. `error`
+/// contains the reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportResult {
@@ -178,14 +180,14 @@ impl WriteRequest for ImportSessions {
     }
 }
 
-/// Imported sessions that no application has changed here.
+/// Imported sessions that no application has changed in Curfew.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ImportedPage {
-    /// The SHA-256 hashes of the keys that the source must still have, in Base64.
+    /// The Base64-encoded SHA-256 hashes of the keys that should still exist in the source.
     pub keys: Vec<String>,
-    /// How many sessions on this page come from another source.
+    /// The number of sessions on this page that came from another source.
     pub of_other_sources: u64,
-    /// Send it as `cursor` until it is `null`. A page before the last may be empty.
+    /// Send this value as `cursor` until it is `null`. Pages before the last one may be empty.
     pub next_cursor: Option<String>,
 }
 

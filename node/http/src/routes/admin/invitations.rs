@@ -31,9 +31,9 @@ const EXPIRES_IN_SECONDS: u64 = 1_800;
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InviteRequest {
-    /// 1 to 32, by default 1.
+    /// From 1 to 32. Defaults to 1.
     pub uses: Option<u64>,
-    /// At most 7 days, by default 30 minutes.
+    /// Up to 7 days. Defaults to 30 minutes.
     pub expires_in_seconds: Option<u64>,
 }
 
@@ -229,7 +229,7 @@ fn invitation_from(command: command::CreateInvitation, index: LogIndex, now: Mom
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct InvitationCreated {
     pub invitation: InvitationShape,
-    /// The secret for `curfew join`. Only this response shows it.
+    /// The secret for `curfew join`. It is returned only in this response.
     pub code: String,
     pub addresses: Vec<String>,
 }

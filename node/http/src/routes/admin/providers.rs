@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// The longest client id or audience, bytes.
 const AUDIENCE_MAX_BYTES: usize = 1_024;
 
-/// One client of a login provider.
+/// A client registered with an identity provider.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProviderShape {
     pub name: String,
@@ -40,15 +40,15 @@ pub struct ProviderShape {
     #[serde(default)]
     #[schemars(!default)]
     pub keys_url: Option<String>,
-    /// The back-channel logout URL for the provider's form. It begins with `cluster_url`, or else with the
-    /// cluster's issuer.
+    /// The back-channel logout URL to enter at the provider. It begins with `cluster_url` if that
+    /// is set, and otherwise with the cluster's issuer.
     pub logout_url: String,
-    /// Where the provider pushes signals; `null` without `signals_audience`.
+    /// The URL to which the provider pushes signals, or `null` if `signals_audience` is not set.
     pub events_url: Option<String>,
-    /// How many sessions a logout at the provider can find by their ID token.
+    /// The number of sessions that are linked to the provider through their ID token.
     pub linked_sessions: u64,
-    /// Errors are those of tokens with the provider's signature, of fetching its keys, and of the very
-    /// first token.
+    /// Errors are recorded for tokens signed by the provider, for failures to fetch its keys, and
+    /// for the very first token.
     #[serde(flatten)]
     pub attempts: AttemptsShape,
     pub created_at: String,
@@ -93,7 +93,7 @@ pub struct ProviderList {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProviderAdded {
     pub provider: ProviderShape,
-    /// Why its logouts may not arrive, and whether its earlier settings were replaced.
+    /// Warnings that logouts may not arrive or that the provider's previous settings were replaced.
     pub warnings: Vec<String>,
 }
 
@@ -115,31 +115,35 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderRequest {
-    /// A unique name for its URLs: up to 64 letters, digits, dots, hyphens and underscores.
+    /// A unique name, used in the provider's URLs: up to 64 letters, digits, dots, hyphens, and
+    /// underscores.
     pub name: String,
-    /// `iss` of its ID tokens.
+    /// The `iss` claim of the provider's ID tokens.
     pub issuer: String,
-    /// The id of your client at the provider.
+    /// Your client ID at the provider.
     pub client_id: String,
-    /// The application whose sessions the logouts end. The default is the client id.
+    /// The application whose sessions the provider's logouts revoke. Defaults to the client ID.
     pub application: Option<String>,
-    /// Whether `sub` is the user id in the application. A stored session without a user then gets that
-    /// one, and a logout also ends the user's sessions that have no link.
+    /// Whether `sub` is the application's user ID. If so, a stored session without a user is
+    /// assigned that user, and a logout also revokes the user's unlinked sessions.
     pub sub_is_user: Option<bool>,
-    /// Where stored values have the ID token, besides the places that Curfew knows. At most 16 paths.
+    /// Up to 16 paths to the ID token in stored values, in addition to the locations that Curfew
+    /// checks by default.
     pub id_token_fields: Option<Vec<String>>,
-    /// `aud` of its Shared Signals. Without it, the cluster takes none.
+    /// The `aud` claim of the provider's Shared Signals events. If omitted, the cluster does not
+    /// accept signals.
     pub signals_audience: Option<String>,
-    /// `iss` of its Shared Signals. The default is `issuer`.
+    /// The `iss` claim of the provider's Shared Signals events. Defaults to `issuer`.
     pub signals_issuer: Option<String>,
-    /// Where the nodes read its metadata, if not below `issuer`.
+    /// The URL of the provider's metadata, if it is not under `issuer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata_url: Option<String>,
-    /// Where the nodes read its keys, if not where the metadata says. Alone, it replaces the metadata.
+    /// The URL of the provider's keys, if it differs from the URL in the metadata. If set without
+    /// `metadata_url`, the metadata is not fetched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys_url: Option<String>,
-    /// Where the provider reaches the cluster, such as a proxy before all nodes. The default is the
-    /// cluster's issuer.
+    /// The URL at which the provider reaches the cluster, such as a proxy in front of all nodes.
+    /// Defaults to the cluster's issuer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_url: Option<String>,
 }

@@ -85,8 +85,8 @@ fn unknown(position: Position) -> Problem {
     )
 }
 
-/// The receipt of a confirmed revocation. `confirmed` and `nodes` are those of the response to the
-/// revocation. Their lists are cut if the receipt would have more than 16 KiB.
+/// The receipt of a confirmed revocation. `confirmed` and `nodes` are copied from the revocation's
+/// response. Their lists are truncated if the receipt would exceed 16 KiB.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Receipt")]
 pub(crate) struct ReceiptShape<'a> {
@@ -97,7 +97,7 @@ pub(crate) struct ReceiptShape<'a> {
     at: Moment,
     /// The node that waited for the confirmation.
     node_id: NodeId,
-    /// The name of the API key that revoked.
+    /// The name of the API key that made the revocation.
     by: &'a str,
     reason: Option<&'a str>,
     revoked: u64,
@@ -113,7 +113,7 @@ pub(crate) struct ReceiptShape<'a> {
     nodes: &'a RawValue,
 }
 
-/// The device of the session, as it was at the revocation.
+/// The session's device at the time of the revocation.
 #[derive(Serialize, JsonSchema)]
 struct EndedDevice<'a> {
     #[serde(serialize_with = "display")]

@@ -29,11 +29,12 @@ const OWN_HEADERS: [&str; 5] = [
     "expect",
 ];
 
-/// The further headers of each message. They replace all earlier ones.
+/// The custom headers to send with each message. They replace all existing custom headers.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookHeadersRequest {
-    /// At most 16 names with their values, 8 KiB in all. The values are encrypted, and never shown.
+    /// Up to 16 names and values, totaling at most 8 KiB. The values are encrypted and never
+    /// returned.
     pub headers: BTreeMap<String, String>,
 }
 
@@ -96,19 +97,20 @@ fn checked(headers: BTreeMap<String, String>) -> Result<BTreeMap<String, String>
     Ok(checked)
 }
 
-/// What the receiver gets next: the messages of one log entry, or the one about a gap.
+/// The next delivery to the receiver: either the messages for one log entry or a message that
+/// reports a gap.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct NextMessages {
-    /// Empty if nothing waits.
+    /// Empty if no messages are queued.
     pub messages: Vec<MessageShape>,
 }
 
-/// A message of a webhook.
+/// A webhook message.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct MessageShape {
-    /// The header `webhook-id`.
+    /// The value of the `webhook-id` header.
     pub id: String,
-    /// The JSON text that is sent.
+    /// The JSON body that is sent.
     pub body: String,
 }
 
@@ -138,7 +140,7 @@ fn next_of(call: &Call, name: &str) -> Result<Option<(NextStep, Vec<OutgoingMess
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SkipRequest {
-    /// The `id` of one of the next messages. All of these are skipped.
+    /// The `id` of one of the next messages. All messages in that delivery are skipped.
     pub id: String,
 }
 

@@ -22,19 +22,20 @@ use std::sync::Arc;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct WebhookShape {
     pub name: String,
-    /// A query is shown as `?...`, because it often has a secret.
+    /// A query string is shown as `?...` because it often contains a secret.
     pub url: String,
-    /// The application whose users it hears of; `null`: all applications.
+    /// The application whose users' revocations are sent, or `null` for all applications.
     pub application: Option<String>,
-    /// Why the leader sends nothing: `gone` after a 410, `restored` or `stolen`; else `null`.
+    /// Why delivery is paused: `gone` (after a 410 response), `restored`, or `stolen`. `null` if
+    /// delivery is not paused.
     pub paused: Option<String>,
-    /// How many messages wait. The leader records its progress once a second.
+    /// The number of queued messages. The leader records its progress once per second.
     pub backlog: u64,
-    /// The time of the oldest of them.
+    /// The timestamp of the oldest queued message.
     pub backlog_since: Option<String>,
-    /// Whether messages were dropped, and the receiver does not know that yet.
+    /// Whether messages were dropped and the receiver has not been notified yet.
     pub has_dropped: bool,
-    /// The names of the further headers that each message has.
+    /// The names of the custom headers that are sent with each message.
     #[serde(default)]
     #[schemars(!default)]
     pub headers: Vec<String>,
@@ -81,18 +82,19 @@ pub struct WebhookList {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct WebhookShown {
     pub webhook: WebhookShape,
-    /// The secret for the receiver. It begins with `whsec_`. Only this response shows it.
+    /// The secret for the receiver, which begins with `whsec_`. It is returned only in this
+    /// response.
     pub secret: String,
 }
 
-/// How a test message has fared.
+/// The result of sending a test message.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct WebhookTested {
-    /// The node that has sent it.
+    /// The node that sent the message.
     pub node_id: NodeId,
-    /// Whether the receiver has responded with 2xx.
+    /// Whether the receiver returned a 2xx status.
     pub delivered: bool,
-    /// Why not.
+    /// Why the delivery failed.
     pub error: Option<String>,
 }
 
@@ -124,10 +126,11 @@ impl ReadRequest for ListWebhooks {
 pub struct WebhookRequest {
     /// A unique name: up to 64 letters, digits, dots, hyphens and underscores.
     pub name: String,
-    /// Where the messages go. It needs HTTPS and a public address, unless `outbound.allow_networks`
-    /// of the nodes lists its network.
+    /// The URL to send messages to. It must use HTTPS and a public address, unless its network is
+    /// listed in the nodes' `outbound.allow_networks` setting.
     pub url: String,
-    /// An added application. The receiver then hears only of its users. By default, it hears of all.
+    /// A registered application. If set, the receiver is notified only about that application's
+    /// users. By default, it is notified about all users.
     pub application: Option<String>,
 }
 

@@ -88,7 +88,7 @@ fn document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
         "info": {
             "title": "Curfew",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "A cluster that stores sessions. Any node answers any request, and revocations reach every node.",
+            "description": "A distributed session store. Any node can serve any request, and revocations propagate to every node.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "http://127.0.0.1:7400"}],
@@ -98,8 +98,8 @@ fn document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
             "schemas": schemas.all(),
             "securitySchemes": {
                 "ApiKey": {"type": "http", "scheme": "bearer", "description": "An API key."},
-                "SessionToken": {"type": "http", "scheme": "bearer", "description": "The session token of the user."},
-                "ClientSecret": {"type": "http", "scheme": "basic", "description": "User name: the name or id of an API key. Password: the key."},
+                "SessionToken": {"type": "http", "scheme": "bearer", "description": "The user's session token."},
+                "ClientSecret": {"type": "http", "scheme": "basic", "description": "The username is the API key's name or ID, and the password is the key."},
                 "ProxyKey": {"type": "apiKey", "in": "header", "name": "Curfew-Api-Key", "description": "The API key of a proxy."},
             },
         },
@@ -150,17 +150,19 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 /// The credential and the listeners in words, because many tools do not show scopes.
 fn access(route: &Route) -> String {
     let credential = match route.access {
-        RouteAccess::Open => "No API key".to_owned(),
-        RouteAccess::Provider => "A token that the provider has signed, and no API key".to_owned(),
-        RouteAccess::AnyKey => "Any API key".to_owned(),
-        RouteAccess::User => "The user's session token, and no API key".to_owned(),
-        RouteAccess::Metrics => "Scope `admin:read`".to_owned(),
+        RouteAccess::Open => "Does not require an API key".to_owned(),
+        RouteAccess::Provider => {
+            "Requires a token signed by the provider instead of an API key".to_owned()
+        }
+        RouteAccess::AnyKey => "Requires an API key with any scope".to_owned(),
+        RouteAccess::User => "Requires the user's session token instead of an API key".to_owned(),
+        RouteAccess::Metrics => "Requires the `admin:read` scope".to_owned(),
         RouteAccess::Scope(scope) | RouteAccess::Client(scope) | RouteAccess::Proxy(scope) => {
-            format!("Scope `{}`", scope.name())
+            format!("Requires the `{}` scope", scope.name())
         }
     };
     let listeners: Vec<_> = route.listeners.iter().map(|it| it.name()).collect();
-    format!("{credential}. On `{}`.", listeners.join("` and `"))
+    format!("{credential}. Served on `{}`.", listeners.join("` and `"))
 }
 
 fn security(route: &Route) -> Value {
@@ -243,7 +245,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
     if route.is_cached() {
         responses.insert(
             "304".to_owned(),
-            json!({"description": "You have the newest version.", "headers": headers(route, 304)}),
+            json!({"description": "The client already has the latest version.", "headers": headers(route, 304)}),
         );
     }
     responses

@@ -31,15 +31,15 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
         header(
             "Idempotency-Key",
             "^([!#-~]{1,255}|\"[ !#-~]{1,255}\")$",
-            "1 to 255 visible characters, in quotes if it has spaces. The cluster does a write once for \
-             each key. A retry gets the response of the first request.",
+            "1 to 255 visible ASCII characters, quoted if the key contains spaces. The cluster \
+             applies a write only once per key, and a retry receives the original response.",
         )
     });
     let position = (route.effect == Effect::Read).then(|| {
         header(
             "Curfew-Position",
             POSITION,
-            "The position of an earlier write. The response then includes that write.",
+            "The position of an earlier write that the response must reflect.",
         )
     });
     let of_proxy: &[(&str, &str, &str)] = match route.access {
@@ -47,14 +47,15 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
             (
                 "Curfew-Cookie",
                 "^[!#-+.-9A-Z^-z|~-]+$",
-                "The name of the cookie with the session token or a JWT. Without this header, only \
-                 `Authorization: Bearer` counts.",
+                "The name of the cookie that contains the session token or JWT. Without this \
+                 header, only `Authorization: Bearer` is checked.",
             ),
             (
                 "Curfew-Key-Prefix",
                 "^[!-~]*$",
-                "What your web framework puts before the cookie's value to find the session, such \
-                 as `sess:`. The session token is then the prefix and that value.",
+                "The prefix that your web framework adds to the cookie's value to form the \
+                 session key, such as `sess:`. The session token is the prefix followed by that \
+                 value.",
             ),
             (
                 "Curfew-Audience",
@@ -64,18 +65,18 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
             (
                 "Curfew-Unavailable-Status",
                 "^503$",
-                "`503`: the node responds with 503 instead of 403. nginx does not support that.",
+                "If `503`, the node returns 503 instead of 403. nginx does not support this.",
             ),
         ],
         _ if route.pattern == DATA && route.effect.changes() => &[(
             "If-None-Match",
             "^\\*$",
-            "`*`: store the data only if the session has no data.",
+            "If `*`, the data is stored only if the session has no data yet.",
         )],
         _ if route.pattern == "/admin/v1/backup" => &[(
             "Curfew-Backup-Counts",
             "^when-stored$",
-            "`when-stored`: the backup counts only after `POST /admin/v1/backup/stored`.",
+            "If `when-stored`, the backup is recorded as successful only after `POST /admin/v1/backup/stored`.",
         )],
         _ => &[],
     };
@@ -85,7 +86,7 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
         header(
             "If-Match",
             tags,
-            "The `ETag` that you have read. With any other version, the response is 412.",
+            "The `ETag` from an earlier response. If the current version differs, the node returns 412.",
         )
     });
     let of_proxy = of_proxy
@@ -109,12 +110,13 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
         ),
         "cursor" => (
             json!({"type": "string", "minLength": 1}),
-            "`next_cursor` of the previous page.",
+            "The `next_cursor` value from the previous page.",
         ),
         "consistency" => (
             one_of(&["local", "strict"]),
-            "`local`: the node answers from memory. `strict`: it asks a majority first. Unless the \
-             route names a default, the node asks a majority, and uses `local` after 0.4 s.",
+            "With `local`, the node responds from memory. With `strict`, it checks with a quorum \
+             first. Unless the route specifies a default, the node tries to check with a quorum \
+             and falls back to `local` after 0.4 s.",
         ),
         "status" if route.pattern == "/admin/v1/sessions" => (
             one_of(&["active", "ended"]),
@@ -126,7 +128,7 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
         ),
         "ip_address" => (
             json!({"type": "string", "minLength": 1}),
-            "List the sessions with this address.",
+            "List the sessions from this IP address.",
         ),
         "status" => (
             one_of(&["active", "all"]),
@@ -134,15 +136,15 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
         ),
         "confirm" => (
             one_of(&["quorum", "everywhere"]),
-            "How far the revocation must have spread before the response. The default is `quorum`.",
+            "How far the revocation must propagate before the node responds. The default is `quorum`.",
         ),
         "alg" => (
             one_of(&["ES256", "RS256", "EdDSA", "all"]),
-            "The algorithm whose keys to return. The default is that of the key that signs.",
+            "The algorithm whose keys to return. The default is the algorithm of the current signing key.",
         ),
         "ack" => (
             one_of(&["0", "1"]),
-            "`1`: the subscriber is a verifier that acknowledges revocations.",
+            "If `1`, the subscriber is a verifier that acknowledges revocations.",
         ),
         "stale" => (
             one_of(&["fail_closed", "ask", "accept"]),
@@ -150,36 +152,36 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
         ),
         "accept_seconds" => (
             json!({"type": "integer", "minimum": 1}),
-            "How long the verifier accepts JWTs while it is stale, seconds.",
+            "How long the verifier accepts JWTs while it is stale, in seconds.",
         ),
         "after" if route.pattern == "/admin/v1/audit" => (
             json!({"type": "integer", "minimum": 0}),
-            "Send only entries with a higher index.",
+            "Return only entries with a higher index.",
         ),
         "key_name" => (
             json!({"type": "string"}),
-            "Send only the calls with the API key of this name.",
+            "Return only calls made with the API key that has this name.",
         ),
         "after" => (
             json!({"type": "string", "pattern": POSITION}),
-            "Send only revocations after this position.",
+            "Return only revocations after this position.",
         ),
         "nonce" => (
             json!({"type": "string", "pattern": "^[!-~]{1,128}$"}),
-            "The response repeats this value.",
+            "A value that the response echoes.",
         ),
         "until" => (
             json!({"type": "string"}),
-            "The time of the position in `after`: `until` of the last response. Without it, the \
-             response is longer.",
+            "The timestamp of the position in `after`, taken from `until` in the previous \
+             response. Without it, the response is larger.",
         ),
         "source" => (
             json!({"type": "string"}),
-            "The name of the other store, as in the import.",
+            "The name of the source store, as given in the import.",
         ),
         "verbose" => (
             json!({"type": "string"}),
-            "Adds the conditions to `/readyz`.",
+            "Includes the individual conditions in the `/readyz` response.",
         ),
         _ => (json!({"type": "string"}), ""),
     }

@@ -39,15 +39,18 @@ impl Route {
     /// The headers of the responses with this status: name and description.
     #[must_use]
     pub fn headers(&self, status: u16) -> Vec<(&'static str, &'static str)> {
-        let mut headers = vec![("X-Request-Id", "The id of the request in errors and logs.")];
+        let mut headers = vec![(
+            "X-Request-Id",
+            "The request ID that appears in errors and logs.",
+        )];
         if status == self.status && self.may_write() {
             headers.push((
                 "Curfew-Position",
-                "The position of the write. Send it with a read that must include the write.",
+                "The position of the write. Send it with any read that must reflect the write.",
             ));
             headers.push((
                 "Idempotency-Replayed",
-                "`true`: an earlier request with this `Idempotency-Key` made the write.",
+                "`true` if the write was made by an earlier request with the same `Idempotency-Key`.",
             ));
         }
         let is_good = status == self.status || status == 304;
@@ -55,25 +58,25 @@ impl Route {
             && (self.is_cached()
                 || VERSIONED.contains(&self.pattern) && self.method != Method::DELETE)
         {
-            headers.push(("ETag", "The version of what the response shows."));
+            headers.push(("ETag", "The version of the returned resource."));
         }
         if is_good && self.is_cached() && !self.pattern.starts_with("/console") {
             headers.push((
                 "Access-Control-Allow-Origin",
-                "`*`: any web page may read the public keys.",
+                "Always `*`, so that any web page can read the public keys.",
             ));
             headers.push((
                 "Curfew-Stale",
-                "`true`: the node is not fresh, so its keys may be outdated.",
+                "`true` if the node is stale, in which case its keys may be outdated.",
             ));
         }
         if status == 201 && self.pattern != "/console/session" {
-            headers.push(("Location", "The path of what was created."));
+            headers.push(("Location", "The path of the created resource."));
         }
         match (self.access, status) {
             (RouteAccess::Proxy(_), 200) => {
-                headers.push(("X-Session-User", "The user id, percent-encoded."));
-                headers.push(("X-Session-Id", "The id of the session."));
+                headers.push(("X-Session-User", "The user ID, percent-encoded."));
+                headers.push(("X-Session-Id", "The session ID."));
             }
             (RouteAccess::Proxy(_), _) => {
                 headers.push(("Curfew-Error", "The `code` of the error."))
@@ -85,7 +88,10 @@ impl Route {
                 "WWW-Authenticate",
                 "Which credential or scope is missing or invalid.",
             )),
-            429 | 503 => headers.push(("Retry-After", "How long to wait before a retry, seconds.")),
+            429 | 503 => headers.push((
+                "Retry-After",
+                "How long to wait before retrying, in seconds.",
+            )),
             _ => {}
         }
         headers

@@ -210,19 +210,19 @@ pub(crate) async fn ack(mut call: Call) -> HandlerResult {
     }))
 }
 
-/// How far a verifier has applied the feed.
+/// A verifier's progress through the revocation feed.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AckRequest {
-    /// The id from the event `hello` of the stream.
+    /// The subscriber ID from the stream's `hello` event.
     #[schemars(length(min = 1, max = SUBSCRIBER_MAX))]
     subscriber: String,
     /// The verifier has applied all revocations up to this index.
     index: LogIndex,
-    /// The response repeats this value.
+    /// A value that the response echoes.
     #[schemars(length(min = 1, max = NONCE_MAX))]
     nonce: Option<String>,
-    /// How long the verifier has had the index.
+    /// The time since the verifier reached this index, in milliseconds.
     held_ms: Option<u64>,
 }
 

@@ -8,12 +8,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// The staff member's own session, and why the staff member acts as the user.
+/// The staff member's own session and the reason for impersonating the user.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ActorRequest {
-    /// Names the staff member's session. Send this, `session_jwt` or `session_id`. That session
-    /// must be active, and have another user.
+    /// Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The
+    /// session must be active and belong to a different user.
     pub session_token: Option<String>,
     pub session_jwt: Option<String>,
     pub session_id: Option<String>,
@@ -60,7 +60,7 @@ impl ActorRequest {
     }
 }
 
-/// The staff member who acts as the user.
+/// The staff member who is impersonating the user.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ActorShape<'a> {
     pub user_id: Cow<'a, str>,

@@ -86,28 +86,30 @@ fn ok(body: Bytes) -> HttpResponse {
         .body(body)
 }
 
-/// The credential to check, and further requirements. Send `session_token` or `session_jwt`.
+/// The credential to validate, along with optional requirements. Send either `session_token` or
+/// `session_jwt`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticateRequest {
     pub session_token: Option<String>,
-    /// You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says.
+    /// An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting
+    /// allows.
     pub session_jwt: Option<String>,
     /// The default is `local`.
     pub consistency: Option<Consistency>,
-    /// Also extends the session, so that it ends this many seconds from now. This shortens a
-    /// session only after `session_ttl_max_seconds` was lowered. The API key also needs the scope
+    /// Extends the session so that it expires this many seconds from now. This shortens the session
+    /// only if `session_ttl_max_seconds` has been lowered. Requires the additional scope
     /// `sessions:write`.
     #[schemars(range(min = 1))]
     pub extend_seconds: Option<u64>,
-    /// The highest age of the newest factor. If the user has no factor that is recent enough, the
-    /// response is 401 `reauthentication_required`.
+    /// The maximum age of the most recent factor. If no factor is recent enough, the node returns
+    /// 401 `reauthentication_required`.
     pub max_factor_age_seconds: Option<u64>,
-    /// The level that the user must have reached. Otherwise the response is 401
+    /// The minimum assurance level. If the session has not reached it, the node returns 401
     /// `reauthentication_required`.
     pub required_acr: Option<AcrName>,
-    /// `true`: the response also has `data` and `data_version`, if the session has data. The node
-    /// then asks a majority first, unless you send `consistency`.
+    /// If `true` and the session has data, the response includes `data` and `data_version`. The
+    /// node then checks with a quorum first, unless you specify `consistency`.
     pub with_data: Option<bool>,
 }
 

@@ -84,17 +84,17 @@ fn read_merge<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Merge, D::Er
     Option::deserialize(deserializer).map(|patch| patch.map_or(Merge::Clear, Merge::Patch))
 }
 
-/// From when on services must see the new claims.
+/// When services must see the new claims.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Apply {
-    /// The next JWT has them. A service may accept a JWT from before the change until it expires,
-    /// by default up to 5 minutes later.
+    /// The next JWT contains the new claims. Services may accept an older JWT until it expires,
+    /// which takes up to 5 minutes by default.
     #[default]
     NextJwt,
-    /// At once: within milliseconds, verifiers refuse the JWTs from before the change, with the
-    /// code `session_changed`. The session continues: the client exchanges the JWT, or its session
-    /// token, for a new JWT.
+    /// Immediately. Within milliseconds, verifiers reject older JWTs with the code
+    /// `session_changed`. The session remains active, and the client exchanges its JWT or session
+    /// token for a new JWT.
     Now,
 }
 
@@ -102,7 +102,7 @@ enum Apply {
 #[derive(Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChangeRequest {
-    /// A merge patch (RFC 7396): `null` removes a member.
+    /// A merge patch (RFC 7396), in which `null` removes a field.
     #[serde(default, deserialize_with = "read_merge")]
     #[schemars(with = "Option<Map<String, Value>>")]
     attributes: Merge,
@@ -110,15 +110,16 @@ pub(crate) struct ChangeRequest {
     #[serde(default, deserialize_with = "read_merge")]
     #[schemars(with = "Option<Map<String, Value>>")]
     claims: Merge,
-    /// The session also gets a new session token, and the old one is no longer valid. Put the new
-    /// token into the cookie. The policy's `rotate_on_reauthentication` can switch this off.
+    /// Adding a factor also replaces the session token, so store the new token in the cookie. The
+    /// policy's `rotate_on_reauthentication` setting can disable this.
     ///
-    /// A session that a web framework keeps by the Redis protocol stays under its key. A visitor's
-    /// session takes no factor.
+    /// A session stored through the Redis-compatible endpoint keeps its key. An anonymous session
+    /// cannot have factors.
     add_factor: Option<FactorRequest>,
     #[serde(default)]
     apply: Apply,
-    /// When the node responds; only with `"apply": "now"`. The default is `quorum`.
+    /// How far the change must propagate before the node responds. Allowed only with
+    /// `"apply": "now"`. The default is `quorum`.
     #[serde(default, skip_serializing_if = "is_default")]
     confirm: ConfirmLevel,
 }

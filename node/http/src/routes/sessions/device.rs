@@ -31,17 +31,17 @@ impl Attributes {
 /// The device of a session.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct DeviceFacts {
-    /// The attribute `device_name`, else `device`, else the model that `user_agent` names.
+    /// The `device_name` attribute, falling back to `device` and then to the model in `user_agent`.
     pub(super) name: Option<String>,
-    /// From the attribute `user_agent`.
+    /// Derived from the `user_agent` attribute.
     pub(super) browser: Option<String>,
-    /// From the attribute `user_agent`.
+    /// Derived from the `user_agent` attribute.
     pub(super) system: Option<String>,
-    /// The attribute `place`.
+    /// The `place` attribute.
     pub(super) place: Option<String>,
-    /// The attribute `ip_address`, else `ip`.
+    /// The `ip_address` attribute, falling back to `ip`.
     pub(super) ip_address: Option<String>,
-    /// All attributes, as the application has sent them.
+    /// All attributes, as sent by the application.
     attributes: Map<String, Value>,
 }
 
@@ -78,7 +78,7 @@ pub fn describe_device(attributes: &str) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Who acts as the user, and why.
+/// Who is impersonating the user, and why.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct DeviceActor {
     user_id: String,
@@ -139,7 +139,7 @@ pub(crate) struct SessionDevice<'a> {
     ended_at: Option<Moment>,
     revoked: Option<RevokedShape<'a>>,
     actor: Option<DeviceActor>,
-    /// The position of the receipt of the revocation that ended the session, if one is kept.
+    /// The position of the receipt for the session's revocation, if the receipt is retained.
     #[serde(serialize_with = "display_if_there")]
     #[schemars(with = "Option<String>")]
     receipt: Option<Position>,

@@ -36,27 +36,28 @@ pub(crate) struct ListDevices {
     limit: usize,
 }
 
-/// The devices of a user: the one that asks, then the others, the last used one first.
+/// A user's devices. The calling device comes first, followed by the others in order of most recent
+/// use.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct DeviceList {
     devices: Vec<DeviceShape>,
 }
 
-/// An active session, as its user sees it. `device`, `place` and `ip_address` come from the
-/// attributes that your application stored with the session. Each is `null` if its attribute is no
-/// text. Escape all of them in a web page.
+/// An active session, as shown to its user. `device`, `place`, and `ip_address` come from the
+/// attributes that your application stored with the session. Each is `null` if its attribute is not
+/// a string. Escape these values before displaying them in a web page.
 #[derive(Serialize, JsonSchema)]
 struct DeviceShape {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     session_id: SessionId,
-    /// `true`: the session that has sent the request.
+    /// `true` for the session that sent the request.
     current: bool,
-    /// Browser and system, from the attribute `user_agent`.
+    /// The browser and operating system, derived from the `user_agent` attribute.
     device: Option<String>,
-    /// The attribute `place`.
+    /// The `place` attribute.
     place: Option<String>,
-    /// The attribute `ip_address`.
+    /// The `ip_address` attribute.
     ip_address: Option<String>,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
@@ -64,7 +65,8 @@ struct DeviceShape {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     last_seen_at: Moment,
-    /// A staff member who acts as the user in this session: it is no device of the user.
+    /// The staff member who is impersonating the user. If set, this session is not one of the
+    /// user's own devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     actor: Option<DeviceActor>,
 }
@@ -116,7 +118,7 @@ impl ReadRequest for ListDevices {
 /// `POST /v1/devices/end`
 pub(crate) struct EndDevices(RevokeTarget);
 
-/// The devices to log out: `session_id`, or all others with `others`.
+/// The devices to log out. Send `session_id` for one device, or `others` for all other devices.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EndDevicesRequest {

@@ -194,11 +194,11 @@ fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
     })
 }
 
-/// Options for ending a session.
+/// Options for revoking a session.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EndRequest {
-    /// Why the session ends. The feed shows it to verifiers.
+    /// The reason for the revocation, which verifiers receive in the revocation feed.
     reason: Option<String>,
     confirm: Option<ConfirmLevel>,
 }
@@ -207,34 +207,35 @@ pub(crate) struct EndRequest {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// Ends one session. Send only one of `session_id`, `session_token`, `session_jwt`, `user_id`,
-    /// `application` and `issued_before`. Only `user_id` may have the last two beside it.
+    /// Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
+    /// `user_id`, `application`, and `issued_before`. As an exception, `user_id` can be combined
+    /// with the last two.
     pub session_id: Option<String>,
-    /// Ends the session of this token.
+    /// Revokes the session that this token belongs to.
     pub session_token: Option<String>,
-    /// Ends the session of this JWT.
+    /// Revokes the session that this JWT belongs to.
     pub session_jwt: Option<String>,
-    /// Ends all sessions of this user.
+    /// Revokes all of this user's sessions.
     pub user_id: Option<String>,
-    /// With `user_id`: this session goes on.
+    /// With `user_id`, a session to keep active.
     pub except_session_id: Option<String>,
-    /// Ends all sessions that the API keys of this application have started. Use it after a key has
-    /// leaked, and revoke that key first. For another application than its own, the API key also
-    /// needs `admin:write`.
+    /// Revokes all sessions created by this application's API keys. Use it after a key has leaked,
+    /// and revoke the key first. To revoke the sessions of a different application, the API key
+    /// also needs `admin:write`.
     ///
-    /// Beside `user_id`, it must be an added application. The user's sessions then end there, and
-    /// in the applications that share its users.
+    /// When combined with `user_id`, this must be a registered application. The user's sessions are
+    /// then revoked in that application and in the applications that share its users.
     pub application: Option<String>,
-    /// Ends the sessions of all users that started before this time. The API key also needs
-    /// `admin:write`. Beside `user_id`, it ends only sessions of that user, and the key does not
-    /// need `admin:write`.
+    /// Revokes all sessions created before this time, which also requires `admin:write`. When
+    /// combined with `user_id`, it revokes only that user's sessions and does not require
+    /// `admin:write`.
     pub issued_before: Option<DateTime>,
-    /// Why the sessions end. The feed shows it to verifiers.
+    /// The reason for the revocation, which verifiers receive in the revocation feed.
     pub reason: Option<String>,
-    /// When the node responds. The default is `quorum`.
+    /// How far the revocation must propagate before the node responds. The default is `quorum`.
     pub confirm: Option<ConfirmLevel>,
-    /// `true`: only counts the sessions. With the parameter `consistency=local`, the node counts
-    /// those that it knows.
+    /// If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts
+    /// them from its local state.
     pub dry_run: Option<bool>,
 }
 

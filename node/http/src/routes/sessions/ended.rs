@@ -30,26 +30,28 @@ use tokio::sync::watch;
 /// The result of a revocation.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionsEnded {
-    /// How many sessions have ended; in a dry run, how many would end.
+    /// The number of sessions that were revoked or, in a dry run, would be revoked.
     pub revoked: u64,
-    /// How many of them each application had; only for the sessions of a user. The sum is below
-    /// `revoked` if the node has not applied the revocation yet, or if the user has more than
-    /// 100,000 records.
+    /// The number of revoked sessions per application, included only when revoking a user's
+    /// sessions. The sum is less than `revoked` if the node has not applied the revocation yet or
+    /// if the user has more than 100,000 session records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications: Option<BTreeMap<String, u64>>,
-    /// The applications whose stored sessions may have logins of the user that Curfew does not see.
+    /// The applications whose stored sessions may include logins by this user that Curfew cannot
+    /// identify.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
     pub index: LogIndex,
     pub position: String,
-    /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
+    /// The nodes and verifiers that acknowledged the revocation. Included only with
+    /// `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<Confirmation>,
-    /// The last report of each node; only with `confirm=everywhere`.
+    /// The last report from each node. Included only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<NodeProgress>>,
-    /// The position for `GET /admin/v1/receipts/{position}`; only if the cluster will keep a
-    /// receipt.
+    /// The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster
+    /// will store a receipt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
     pub elapsed_ms: u64,
@@ -57,8 +59,8 @@ pub struct SessionsEnded {
     pub dry_run: bool,
 }
 
-/// The data of an event `progress`: a revocation that is applied, and what the nodes have reported
-/// so far.
+/// The data of a `progress` event, which describes an applied revocation and what the nodes have
+/// reported so far.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct RevocationProgress {
     revoked: u64,

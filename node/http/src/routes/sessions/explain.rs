@@ -94,7 +94,7 @@ pub struct ExplainRequest {
     pub session_id: Option<String>,
     pub session_token: Option<String>,
     pub session_jwt: Option<String>,
-    /// Only with `session_jwt`: the audience to check.
+    /// The audience to check. Allowed only with `session_jwt`.
     pub audience: Option<String>,
 }
 
@@ -258,34 +258,36 @@ fn name_of(error: &VerifyError) -> &'static str {
     }
 }
 
-/// Why a session, or a credential of it, is accepted or refused.
+/// Why a session or one of its credentials is accepted or rejected.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Explained<'a> {
     pub session_id: AsText<SessionId>,
     pub user_id: Option<Cow<'a, str>>,
     pub status: Cow<'static, str>,
-    /// The rule that decides. For a session: `absolute`, `idle`, `revoked` or `limit_eviction`. For
-    /// a JWT also: `jwt_expired`, `jwt_invalid`, `wrong_audience`, `clock`, `key_withdrawn` or
-    /// `key_retired`.
+    /// The deciding rule. For a session, this is `absolute`, `idle`, `revoked`, or
+    /// `limit_eviction`. For a JWT, it can also be `jwt_expired`, `jwt_invalid`, `wrong_audience`,
+    /// `clock`, `key_withdrawn`, or `key_retired`.
     pub rule: Cow<'static, str>,
-    /// When the rule has ended the session or the JWT, or when it will.
+    /// When the rule ended or will end the session or JWT.
     pub at: Option<AsText<Moment>>,
     pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
-    /// How many late saves the cluster has dropped: they came after the end of the session.
+    /// The number of late saves that the cluster dropped because they arrived after the session
+    /// ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped_writes: Option<u32>,
-    /// When the last of them came.
+    /// When the most recent late save arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_dropped_at: Option<AsText<Moment>>,
-    /// `true` if the session started under the key of a revoked login of its user; else absent.
+    /// `true` if the session was created under the key of a revoked login by the same user. Omitted
+    /// otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub returned: Option<bool>,
     pub clock: ClockShape,
 }
 
-/// The clock of the node that answered. Rules about time depend on it.
+/// The responding node's clock, which time-based rules depend on.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ClockShape {
     pub now: AsText<Moment>,

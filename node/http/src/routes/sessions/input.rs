@@ -95,78 +95,84 @@ pub(crate) fn check_start(
     request.rounded.map_or(Ok(new), Err)
 }
 
-/// The session to start.
+/// The session to create.
 // A client can send `Object` as raw text, so that no long number is rounded before the node sees it.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartRequest<Object = Map<String, Value>> {
-    /// The user, up to 255 bytes. Without it, the session belongs to a visitor, for example to keep
-    /// a basket until the login.
+    /// The user ID, up to 255 bytes. If omitted, the session is anonymous, which is useful for
+    /// keeping a shopping cart until the visitor logs in.
     ///
-    /// A visitor's session has no JWT. It lives for `visitor_ttl_seconds` of the policy at most,
-    /// even if you ask for more. `authenticate` accepts it; `forward-auth` and `introspect` do not.
+    /// An anonymous session has no JWT. Its TTL is capped at the policy's `visitor_ttl_seconds`,
+    /// even if you request more. `authenticate` accepts anonymous sessions, but `forward-auth` and
+    /// `introspect` do not.
     #[schemars(length(min = 1, max = 255))]
     pub user_id: Option<String>,
-    /// A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII
-    /// characters, drawn at random. By default, Curfew makes one.
+    /// A custom session token, such as your web framework's session ID. It must be randomly
+    /// generated and consist of 20 to 256 visible ASCII characters. By default, Curfew generates
+    /// the token.
     ///
-    /// Your token can stand wherever a session token can. It must not begin with `cft_`, `cfk_` or
-    /// `ses_`. If another active session has it, the response is 409 `session_token_taken`. After
-    /// the end of that session, you can use it again.
+    /// A custom token works wherever a session token is accepted. It must not begin with `cft_`,
+    /// `cfk_`, or `ses_`. If another active session uses the same token, the node returns 409
+    /// `session_token_taken`. You can reuse the token after that session ends.
     #[schemars(length(min = OWN_TOKEN_CHARS_MIN, max = OWN_TOKEN_CHARS_MAX))]
     pub session_token: Option<String>,
-    /// The session token of the visitor who logs in. That session ends in the same write. Its data
-    /// goes on in the new session, unless you send `data`. If the visitor's session has ended
-    /// before, the new session starts without its data.
+    /// The token of the anonymous session that the user had before logging in. That session ends in
+    /// the same write, and the new session inherits its data unless you send `data`. If the
+    /// anonymous session has already ended, the new session starts without its data.
     pub visitor_token: Option<String>,
-    /// The session token of the browser's earlier login. That session ends in the same write, and
-    /// does not count for the limit of sessions. If the node refuses the start, that session goes
-    /// on. An unknown or ended session is no error.
+    /// The session token from the browser's previous login. That session is revoked in the same
+    /// write and does not count toward the session limit. If the node rejects the request, that
+    /// session remains active. An unknown or ended session is not an error.
     ///
-    /// The API key also needs the scope `sessions:revoke`, and the audit log records the call.
-    /// While a member runs an earlier release, the response is 400.
+    /// This field requires the additional scope `sessions:revoke`, and the call is recorded in the
+    /// audit log. While any member runs an earlier release, the node returns 400.
     // A node of an earlier release refuses the member, even with `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
-    /// The ID token of the login at your provider, which your application has checked. A logout at
-    /// the provider then ends the session. The node does not store the token.
+    /// The ID token from the login at your identity provider, which your application must have
+    /// verified. A logout at the provider then revokes the session. The node does not store the
+    /// token.
     ///
-    /// The response is 400 if `iss` and `aud` are those of no provider of your application, or the
-    /// token is older than an hour. It is 409 `logged_out_at_provider` if the logout came first.
+    /// The node returns 400 if `iss` and `aud` do not match any of your application's providers or
+    /// if the token is more than an hour old. It returns 409 `logged_out_at_provider` if the logout
+    /// has already arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id_token: Option<String>,
-    /// The lifetime. The policy has the default and the cap.
+    /// The session's lifetime. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub ttl_seconds: Option<u64>,
-    /// The idle time-out. The policy has the default and the cap.
+    /// The idle timeout. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub idle_timeout_seconds: Option<u64>,
-    /// Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it.
+    /// Data that your application stores with the session, up to 4,096 bytes. Attributes are not
+    /// included in JWTs.
     pub attributes: Option<Object>,
-    /// Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves.
+    /// Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim
+    /// names.
     pub claims: Option<Object>,
     /// The factors that your application has verified, at most 16.
     pub factors: Option<Vec<FactorRequest>>,
-    /// The services that the JWTs are for. The default is the audience of the cluster. The sessions
-    /// of an added application always have its audience, and no other.
+    /// The services that the JWTs are intended for. Defaults to the cluster's audience. The
+    /// sessions of a registered application always have exactly that application's audience.
     #[schemars(length(min = 1, max = AUDIENCE_MAX))]
     pub audience: Option<Vec<String>>,
-    /// Bytes that your application stores beside the session, in Base64. The policy's
-    /// `session_data_max_bytes` limits them.
+    /// Base64-encoded data to store with the session. Its size is limited by the policy's
+    /// `session_data_max_bytes`.
     #[schemars(extend("contentEncoding" = "base64"))]
     pub data: Option<String>,
-    /// A staff member who acts as the user, to see what the user sees. Your application decides
-    /// whether the staff member may do that. The session shows `actor` in each response. Its JWT
-    /// has the staff member's user id as `act.sub` (RFC 8693), so your services can refuse what
-    /// only the user may do.
+    /// A staff member who impersonates the user in order to see what the user sees. Your
+    /// application decides who is allowed to do this. Every response for the session includes
+    /// `actor`. The session's JWTs contain the staff member's user ID as `act.sub` (RFC 8693), so
+    /// your services can reject actions that only the user should perform.
     ///
-    /// The session lives for an hour at most. It ends with the staff member's own session, whatever
-    /// ends that one: a revocation, a newer login, the expiry or the idle time-out.
+    /// The session lasts at most one hour. It also ends when the staff member's own session ends
+    /// for any reason: revocation, a newer login, expiration, or the idle timeout.
     ///
-    /// It does not count for the limit of sessions per user. It has no factors, so it does not
-    /// reach `aal2`. It cannot list or end the user's devices, but the user sees it among them. The
-    /// audit log records the start, with the reason. A cluster has at most 1,000 such sessions at a
-    /// time.
+    /// The session does not count toward the per-user limit. It has no factors, so it cannot reach
+    /// `aal2`. It cannot list or log out the user's devices, but it appears in the user's device
+    /// list. The audit log records its creation and the reason. A cluster allows at most 1,000
+    /// impersonation sessions at a time.
     pub actor: Option<ActorRequest>,
     /// The error for an integer that was rounded. It is reported after all other errors.
     #[serde(skip)]

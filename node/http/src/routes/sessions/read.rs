@@ -53,8 +53,8 @@ pub(crate) struct ListSessions {
 pub struct SessionPage<'a> {
     pub sessions: Vec<SessionShape<'a>>,
     pub next_cursor: Option<String>,
-    /// If the list is empty: the applications whose stored sessions may have logins of the user that
-    /// Curfew does not see.
+    /// If the list is empty, the applications whose stored sessions may include logins by this user
+    /// that Curfew cannot identify.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
 }

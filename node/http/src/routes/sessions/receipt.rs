@@ -9,16 +9,16 @@ use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who has heard of a change that applies at once.
+/// The propagation status of a change that applies immediately.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ChangeReceipt {
     pub index: LogIndex,
     pub position: String,
-    /// Which nodes and verifiers have acknowledged the change; only with `confirm`.
+    /// The nodes and verifiers that acknowledged the change. Included only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<Confirmation>,
-    /// The number of verifiers of earlier releases. They accept the JWTs from before the change
-    /// until these expire. `null` if a node did not answer.
+    /// The number of verifiers that run an earlier release and therefore accept older JWTs until
+    /// they expire. `null` if a node did not respond.
     pub older_verifiers: Option<u64>,
     pub elapsed_ms: u64,
 }

@@ -30,21 +30,21 @@ const BODY_BYTES: usize = 640;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionAnswer<'a> {
     pub session: SessionShape<'a>,
-    /// Only after a start, and after a new factor has replaced the token.
+    /// Included only when the session is created or when a new factor replaces the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
-    /// Absent for the session of a visitor.
+    /// Omitted for an anonymous session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt_expires_at: Option<AsText<Moment>>,
-    /// The data beside the session, in Base64. Only if the request asks for it.
+    /// The session's data, encoded in Base64. Included only if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
     /// The version of `data`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_version: Option<u64>,
-    /// Only for a change that applies at once.
+    /// Included only for a change that applies immediately.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<ChangeReceipt>,
 }
@@ -167,7 +167,7 @@ fn unreadable() -> Problem {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionShape<'a> {
     pub session_id: AsText<SessionId>,
-    /// `null`: the visitor has not logged in.
+    /// `null` for an anonymous session.
     pub user_id: Option<Cow<'a, str>>,
     /// `active`, `expired` or `revoked`.
     pub status: Cow<'static, str>,
@@ -181,15 +181,15 @@ pub struct SessionShape<'a> {
     #[schemars(with = "Map<String, Value>")]
     pub claims: Cow<'a, RawValue>,
     pub audience: Cow<'a, [String]>,
-    /// A staff member who acts as the user in this session.
+    /// The staff member who is impersonating the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<ActorShape<'a>>,
-    /// The version that `ETag` shows, for `If-Match`.
+    /// The version that is returned in `ETag`, for use with `If-Match`.
     pub version: u64,
-    /// Only after the end of the session.
+    /// Included only after the session has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<AsText<Moment>>,
-    /// Only if the session was revoked.
+    /// Included only if the session was revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
 }
@@ -235,13 +235,13 @@ impl<'a> FactorShape<'a> {
     }
 }
 
-/// Who has revoked a session, and why.
+/// Who revoked a session, and why.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct RevokedShape<'a> {
     pub reason: Option<Cow<'a, str>>,
-    /// The name of the API key, or the id of a session. That is the newer session that took the
-    /// place of this one, the session with which the user ended it, or the staff member's session
-    /// with which it ended.
+    /// The name of an API key or the ID of a session. A session ID identifies the newer session
+    /// that replaced this one, the session from which the user logged this one out, or the staff
+    /// member's session that this one ended with.
     pub by: String,
     pub at: AsText<Moment>,
     /// The index of the log entry.

@@ -10,37 +10,37 @@ use std::collections::BTreeSet;
 /// The most numbers of databases in a report.
 const DATABASES_MAX: usize = 16;
 
-/// The sessions that one application keeps by the Redis protocol.
+/// A report on the sessions that an application stores through the Redis-compatible endpoint.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StoreReport {
     pub application: String,
     pub sessions: u64,
-    /// In how many of them Curfew sees a user.
+    /// The number of sessions in which Curfew has identified a user.
     pub with_user: u64,
-    /// How many values Curfew cannot read.
+    /// The number of values that Curfew cannot read.
     pub unreadable: u64,
-    /// How many have a shorter lifetime than the application has asked for.
+    /// The number of sessions whose TTL is shorter than the application requested.
     pub cut: u64,
-    /// How many may be permanent records: they have no lifetime, and are no logins of a known framework.
-    /// The policy ends them.
+    /// The number of values that may be permanent records, because they have no TTL and are not
+    /// logins from a known framework. The policy will expire them.
     #[serde(default)]
     #[schemars(!default)]
     pub without_lifetime: u64,
-    /// How many logins have started under the key of a revoked login of their user.
+    /// The number of logins created under the key of a revoked login by the same user.
     #[serde(default)]
     #[schemars(!default)]
     pub returned: u64,
-    /// How many plain values the application has beside its sessions.
+    /// The number of non-session keys that the application has.
     #[serde(default)]
     #[schemars(!default)]
     pub plain_values: u64,
-    /// The numbers of the Redis databases in which they were written.
+    /// The numbers of the Redis databases that the sessions were written to.
     pub databases: Vec<u16>,
-    /// Whether the leader reads the sessions again, so that the numbers may change.
+    /// Whether the leader is reindexing the sessions, in which case the counts may change.
     pub reading_again: bool,
-    /// The counts in one line.
+    /// A one-line summary of the counts.
     pub summary: String,
-    /// What is wrong, and what to do.
+    /// Any problems, with their fixes.
     pub warnings: Vec<String>,
 }
 

@@ -23,7 +23,7 @@ const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CaList {
-    /// The CA that signs, then the other one. Empty if the cluster has no CA.
+    /// The signing CA, followed by the next or previous CA. Empty if the cluster has no CA.
     pub cas: Vec<CaShape>,
 }
 
@@ -32,7 +32,7 @@ pub struct CaShape {
     pub name: String,
     /// `next`, `signing` or `previous`.
     pub state: String,
-    /// The SHA-256 of the certificate, in hexadecimal digits.
+    /// The SHA-256 of the certificate, in hexadecimal.
     pub fingerprint: String,
     pub created_at: AsText<Moment>,
     pub expires_at: AsText<Moment>,

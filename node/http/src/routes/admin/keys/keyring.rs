@@ -32,8 +32,8 @@ const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
-    /// `true` also allows a next key that is younger than the policy's `key_lead_seconds`.
-    /// Verifiers may not know such a key yet.
+    /// If `true`, rotates even if the next key is newer than the policy's `key_lead_seconds`.
+    /// Verifiers may not have that key yet.
     pub force: Option<bool>,
 }
 
@@ -271,7 +271,7 @@ pub struct KeyringChanged {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct KeyringShape {
     pub generation: u64,
-    /// When the leader will replace the signing key by itself.
+    /// When the leader will rotate the signing key automatically.
     pub next_rotation_at: Option<AsText<Moment>>,
     pub keys: Vec<SigningKey>,
 }
@@ -282,8 +282,8 @@ pub struct SigningKey {
     pub alg: String,
     pub state: String,
     pub created_at: AsText<Moment>,
-    /// When the key began to sign. For the next key, this is only the earliest time for a rotation
-    /// without `force`.
+    /// When the key started signing. For the next key, this is the earliest time at which it can be
+    /// rotated in without `force`.
     pub signs_from: Option<AsText<Moment>>,
     pub signed_until: Option<AsText<Moment>>,
     pub unpublished_at: Option<AsText<Moment>>,

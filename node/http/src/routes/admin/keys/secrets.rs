@@ -26,22 +26,22 @@ const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Rewrapped {
-    /// The id of the cluster secret that encrypts the current and the next signing key.
+    /// The ID of the cluster secret that encrypts the current and next signing keys.
     pub secret_id: String,
-    /// The ids of these two keys.
+    /// The IDs of these two keys.
     pub kids: Vec<String>,
-    /// The ids of the keys that this request moved from another secret.
+    /// The IDs of the keys that this request re-encrypted.
     pub rewrapped: Vec<String>,
-    /// `true`: the other cluster secrets may be removed from the nodes. The status 200 alone does
-    /// not say that.
+    /// `true` if the other cluster secrets can be removed from the nodes. A 200 status alone does
+    /// not guarantee this.
     #[serde(default)]
     #[schemars(!default)]
     pub complete: bool,
-    /// Why they may not, and what to do.
+    /// Why the other secrets cannot be removed yet, and what to do.
     #[serde(default)]
     #[schemars(!default)]
     pub obstacles: Vec<String>,
-    /// For each kind of encrypted value, how many are under which secret now.
+    /// For each kind of encrypted value, the number currently encrypted with each secret.
     #[serde(default)]
     #[schemars(!default)]
     pub encrypted: Vec<EncryptedCount>,
@@ -51,7 +51,7 @@ pub struct Rewrapped {
     pub position: String,
 }
 
-/// The ids of the cluster secrets that a member has announced.
+/// The IDs of the cluster secrets that a member has announced.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Holder")]
 pub struct SecretHolder {

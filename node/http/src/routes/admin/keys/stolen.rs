@@ -39,39 +39,40 @@ const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceSecretRequest {
-    /// The SHA-256 of the new root API key, in base64url. Do not send the key itself. Needed unless
-    /// `dry_run` is set.
+    /// The SHA-256 of the new root API key, in base64url. Do not send the key itself. Required
+    /// unless `dry_run` is set.
     pub root_key_hash: Option<String>,
-    /// `true`: the sessions stay valid. Sessions that the old secret gives away end anyway:
-    /// `given_away` in the response counts them.
+    /// If `true`, sessions remain valid. Sessions exposed by the old secret are still revoked, and
+    /// are counted in the response's `given_away` field.
     pub keep_sessions: Option<bool>,
-    /// `true`: the API keys stay valid.
+    /// If `true`, API keys remain valid.
     pub keep_api_keys: Option<bool>,
-    /// `true`: the signing keys are already encrypted with the new secret.
+    /// Set to `true` if the signing keys are already encrypted with the new secret.
     pub rewrapped: Option<bool>,
-    /// `true`: only shows what would end.
+    /// If `true`, only reports what would be revoked.
     pub dry_run: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SecretReplaced {
-    /// The id of the new cluster secret: the first one of this node.
+    /// The ID of the new cluster secret, which is this node's first secret.
     pub secret_id: String,
-    /// When the old secret was replaced; `null` if it was not yet.
+    /// When the old secret was replaced, or `null` if it has not been replaced yet.
     pub replaced_at: Option<AsText<Moment>>,
-    /// Whether this request made the replacement, so that its root API key is valid.
+    /// Whether this request performed the replacement, in which case its root API key is valid.
     pub by_this_request: bool,
-    /// What has ended; in a dry run, what would end.
+    /// What was revoked or, in a dry run, would be revoked.
     pub ended: EndedCounts,
-    /// How many of these sessions have ended although `keep_sessions` was set, for each cause.
+    /// The number of sessions that were revoked despite `keep_sessions`, by cause.
     #[schemars(with = "GivenAwayShape")]
     pub given_away: Option<GivenAwayShape>,
-    /// The names of the API keys that need a new secret; in a dry run, of those that would.
+    /// The names of the API keys that need a new secret or, in a dry run, would need one.
     pub api_keys: Vec<String>,
-    /// The names of the webhooks that need a new secret; in a dry run, of those that would.
+    /// The names of the webhooks that need a new secret or, in a dry run, would need one.
     #[serde(default)]
     pub webhooks: Vec<String>,
-    /// How many plain values stay, because they have no lifetime; absent if there are no plain values.
+    /// The number of non-session keys that are kept because they have no TTL. Omitted if there are
+    /// no non-session keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plain_values_kept: Option<u64>,
     /// The cluster secrets that each member has.
@@ -80,7 +81,7 @@ pub struct SecretReplaced {
     pub position: String,
 }
 
-/// How much has ended.
+/// The number of revoked items of each kind.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Ended")]
 pub struct EndedCounts {
@@ -88,20 +89,21 @@ pub struct EndedCounts {
     pub sessions: u64,
     pub api_keys: u64,
     pub invitations: u64,
-    /// The nodes make a new CA if none is left. If this is not 0, clients need the present
+    /// The nodes create a new CA if none remains. If this is not 0, clients need the current
     /// `/ca.pem`.
     #[serde(default)]
     #[schemars(!default)]
     pub cas: u64,
 }
 
-/// The sessions whose credentials the thief can decrypt.
+/// The exposed sessions, whose credentials the attacker can decrypt.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GivenAway")]
 pub struct GivenAwayShape {
-    /// Stored sessions: the data has their keys.
+    /// Stored sessions, whose keys are in the stolen data.
     pub session_keys: u64,
-    /// Other sessions: the data has, or may have, their tokens, for an `Idempotency-Key`.
+    /// Other sessions whose tokens are or may be in the stolen data because of an
+    /// `Idempotency-Key`.
     pub shown_tokens: u64,
 }
 

@@ -16,8 +16,8 @@ use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::fmt;
 
-/// The settings to change. Settings that are left out stay as they are. `null` is allowed only
-/// where it means "none".
+/// The settings to change. Omitted settings are left unchanged. `null` is allowed only where it
+/// means "none".
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct PolicyRequest {
     dry_run: Option<bool>,
@@ -93,7 +93,7 @@ impl JsonSchema for PolicyRequest {
         properties.insert("preset".to_owned(), presets);
         json_schema!({
             "type": "object",
-            "description": "The settings to change. Settings that are left out stay as they are. `null` is allowed only where it means \"none\".",
+            "description": "The settings to change. Omitted settings are left unchanged. `null` is allowed only where it means \"none\".",
             "properties": properties,
             "additionalProperties": false,
         })
@@ -103,7 +103,7 @@ impl JsonSchema for PolicyRequest {
 /// The schemas of the settings that are stored beside the policy.
 pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
     let mut typ = generator.subschema_for::<TypName>().to_value();
-    typ["description"] = json!("The type in the header of the JWTs");
+    typ["description"] = json!("The `typ` value in the JWT header");
     let members = [
         (
             "issuer",
@@ -114,7 +114,7 @@ pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
             "audit_entries_max",
             json!({
                 "type": "integer", "format": "uint64", "minimum": 0, "maximum": AUDIT_ENTRIES_MAX,
-                "description": "How many entries of the audit log are kept",
+                "description": "The maximum number of audit log entries to retain",
             }),
         ),
         (
@@ -122,7 +122,7 @@ pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
             json!({
                 "type": ["integer", "null"], "format": "uint64",
                 "minimum": AUDIT_RETENTION_SECONDS.start(), "maximum": AUDIT_RETENTION_SECONDS.end(),
-                "description": "For how long the audit log keeps an entry",
+                "description": "How long audit log entries are retained",
             }),
         ),
     ];

@@ -181,7 +181,7 @@ impl Serialize for ShownSettings<'_> {
     }
 }
 
-/// The settings that the policy has, for clients that show or change them.
+/// The available policy settings, for clients that display or change them.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SettingList {
     pub settings: Vec<SettingShape>,
@@ -226,7 +226,7 @@ impl SettingList {
     }
 }
 
-/// The combinations of methods that reach each level. Always send the complete table.
+/// The combinations of methods that satisfy each level. Always send the complete table.
 #[derive(Deserialize, JsonSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct AcrRequest {

@@ -17,7 +17,7 @@ pub struct PolicyAnswer<Settings = Map<String, Value>> {
     pub policy: Settings,
     pub version: u64,
     pub since: AsText<Moment>,
-    /// Wider bounds of earlier policies that are still in force.
+    /// Wider bounds from earlier policies that are still in effect.
     pub lingering: Vec<LingeringShape>,
     pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]

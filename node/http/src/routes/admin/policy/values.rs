@@ -29,17 +29,17 @@ macro_rules! names {
 }
 
 names! {
-    /// What happens at the limit of active sessions per user.
+    /// What happens when a user reaches the limit on active sessions.
     LimitName for LimitMode {
-        /// The oldest session ends.
+        /// The oldest session is evicted.
         EvictOldest = "evict_oldest" is LimitMode::EvictOldest;
-        /// The new one is refused.
+        /// The new session is rejected.
         Refuse = "refuse" is LimitMode::Refuse;
     }
 }
 
 names! {
-    /// A signature algorithm by its name in JOSE.
+    /// A signature algorithm, identified by its JOSE name.
     AlgName for Alg {
         /// ECDSA with P-256.
         Es256 = "ES256" is Alg::Es256;
@@ -51,7 +51,7 @@ names! {
 }
 
 names! {
-    /// The type in the header of a JWT.
+    /// The `typ` value in the JWT header.
     TypName for JwtTyp {
         /// An access token (RFC 9068).
         AccessToken = "at+jwt" is JwtTyp::AccessToken;
@@ -82,8 +82,8 @@ pub enum ExchangeName {
     Off,
     /// As long as the session is active.
     On,
-    /// For as long as the session's idle timeout after the JWT has expired, or for one hour if the
-    /// session has none.
+    /// After the JWT expires, for the length of the session's idle timeout, or for one hour if the
+    /// session has no idle timeout.
     Within,
 }
 

@@ -54,13 +54,14 @@ impl ReadRequest for ShowDevice {
     }
 }
 
-/// A page of sessions with their devices, the newest start first.
+/// A page of sessions with their devices, newest first.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct DevicePage<'a> {
     sessions: Vec<SessionDevice<'a>>,
     next_cursor: Option<String>,
-    /// This and `ended_sessions` count all pages, whatever `status` is. They have the bounds of a
-    /// search: 100,000 for an address, and 100,000 ended sessions for a user.
+    /// This field and `ended_sessions` are totals across all pages, regardless of `status`. As in a
+    /// search, counting stops at 100,000 sessions for an address and 100,000 ended sessions for a
+    /// user.
     active_sessions: u64,
     ended_sessions: u64,
 }

@@ -25,24 +25,25 @@ pub(crate) const ADDRESS_COUNTED_MAX: u64 = 100_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SearchRequest {
-    /// A part of a user id, or an IP address. The text goes into no log, so it does no harm if it
-    /// is a credential.
+    /// Part of a user ID, or an IP address. The text is never logged, so pasting a credential by
+    /// mistake is harmless.
     text: String,
-    /// The most users to show: 1 to 100, by default 10.
+    /// The maximum number of users to return, from 1 to 100. Defaults to 10.
     limit: Option<usize>,
 }
 
-/// The users and addresses that match a text.
+/// The users and addresses that match the search text.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct SearchResult {
-    /// The users whose id contains the text, case ignored. First come the ids that begin with it,
-    /// then those in which a word does. A user is found while the record of one session is kept,
-    /// active or ended. Only a text that begins with `console` finds the users of the console.
+    /// The users whose ID contains the text, ignoring case. IDs that begin with the text come
+    /// first, followed by IDs in which a word begins with it. A user can be found as long as at
+    /// least one of their sessions, active or ended, is retained. Console users are found only if
+    /// the text begins with `console`.
     users: Vec<UserMatch>,
     /// Whether more users match than `limit` allows.
     more_users: bool,
-    /// The text, if it is an IP address that sessions have. The spelling of an IPv6 address does
-    /// not matter.
+    /// The matching address, if the text is the IP address of at least one session. Any notation of
+    /// an IPv6 address matches.
     addresses: Vec<AddressMatch>,
 }
 
@@ -50,14 +51,14 @@ pub(crate) struct SearchResult {
 struct UserMatch {
     user_id: String,
     active_sessions: u64,
-    /// The node counts up to 100,000.
+    /// Counting stops at 100,000.
     ended_sessions: u64,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     last_seen_at: Moment,
 }
 
-/// The sessions with an address. The node counts up to 100,000.
+/// The sessions from an IP address. Counting stops at 100,000.
 #[derive(Serialize, JsonSchema)]
 struct AddressMatch {
     ip_address: String,
