@@ -1,5 +1,5 @@
-//! The HTTP response for an error: a problem document (RFC 9457), or the form that OAuth clients and
-//! proxies expect.
+//! Converts an error to an HTTP response: either a problem document (RFC 9457) or the format that
+//! OAuth clients and proxies expect.
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -12,7 +12,7 @@ use serde::Serialize;
 /// The realm of every challenge (RFC 6750, section 3).
 const REALM: &str = "Bearer realm=\"curfew\"";
 
-/// `Retry-After`: seconds after which a request that was certainly not done may be sent again.
+/// The `Retry-After` value, in seconds, for a request that is known not to have been applied.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
 /// The response header with the error code, for proxies that cannot read a body.
@@ -32,8 +32,8 @@ pub(crate) enum ErrorRecipient {
     },
     /// A login provider. It gets the errors of back-channel logout and of RFC 8935 in one object.
     Provider,
-    /// A proxy that asks about each request of a user. It gets 401 if the user must log in, else
-    /// `unavailable`.
+    /// A reverse proxy that uses forward-auth. It receives 401 if the user must log in, and
+    /// `unavailable` otherwise.
     Proxy {
         /// 403, or 503 if the proxy asks for that.
         unavailable: u16,
@@ -116,9 +116,9 @@ pub(crate) fn response_for(
     answer.body(body)
 }
 
-/// The value of `WWW-Authenticate`, which a 401 must have. `Bearer` refers to the credential in
-/// `Authorization`: to the user's if a proxy or the user's session asks, else to the API key. An
-/// OAuth client gets the scheme that it has used (RFC 6749, section 5.2).
+/// The value of `WWW-Authenticate`, which every 401 response must include. `Bearer` refers to the
+/// credential in `Authorization`: the user's credential for forward-auth and device routes, and the
+/// API key otherwise. An OAuth client receives the scheme that it used (RFC 6749, section 5.2).
 fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
     let is_proxy = matches!(reader, ErrorRecipient::Proxy { .. });
     let invalid = |scheme: &str| {

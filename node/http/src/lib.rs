@@ -1,7 +1,7 @@
-//! The HTTP API of a node: two listeners, and one table of routes.
+//! A node's HTTP API, which consists of two listeners and one route table.
 //!
-//! The listeners read requests strictly, call the session service, and turn its results into
-//! responses. Between two requests, they keep only responses that are still the same
+//! The listeners parse requests strictly, call the session service, and convert its results to
+//! responses. The only state that they keep between requests is a response cache
 //! (`request/kept_responses.rs`).
 
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! The two HTTP listeners of a node. They respond while the node is still starting, and finish
+//! A node's two HTTP listeners. They respond while the node is still starting, and they finish
 //! in-flight requests when it stops.
 
 use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_responses};
@@ -72,8 +72,8 @@ struct Entrance {
 }
 
 impl HttpListeners {
-    /// Starts the listeners on threads of their own. Until [`Self::open`] they report the progress
-    /// of the start. Must be called on an actix system.
+    /// Starts the listeners on dedicated threads. Until [`Self::open`] is called, they report the
+    /// node's startup progress. Must be called on an actix system.
     ///
     /// # Errors
     /// When a socket cannot be listened on.

@@ -1,5 +1,6 @@
-//! Gives the table of routes to the router of actix-web. The router finds the path; the method is
-//! checked later, so that a wrong one gets the same headers, log line and metrics as any request.
+//! Registers the route table with the actix-web router. The router matches only the path. The
+//! method is checked later, so that a request with the wrong method gets the same headers, log
+//! line, and metrics as any other request.
 
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::routes::table::ROUTES;
@@ -33,8 +34,8 @@ pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
                 .map(|pattern| (pattern, path.clone())),
         );
     }
-    // The router tries one pattern after the other. Most requests authenticate, and comparing texts is
-    // cheaper than matching regular expressions.
+    // The router tries the patterns in order. Most requests are for `authenticate`, and comparing
+    // strings is cheaper than matching regular expressions.
     patterns
         .sort_by_key(|(pattern, _)| (!pattern.ends_with("/authenticate"), pattern.contains('{')));
     let known = |config: &mut ServiceConfig| {

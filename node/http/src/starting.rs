@@ -1,5 +1,5 @@
-//! What a node answers while it starts: that it is alive, how far the start is, and that the client
-//! should ask another node.
+//! Responses while a node is starting. They report that the node is alive and how far startup has
+//! progressed, and direct clients to another node.
 
 use crate::error_response::response_for;
 use crate::format::query::Query;

@@ -1,9 +1,9 @@
-//! The bodies of requests and responses that the node and the command line share. Each is defined
-//! beside its route, and its doc comments describe the members in the OpenAPI document.
+//! The request and response bodies that the node and the CLI share. Each is defined next to its
+//! route, and its doc comments describe the fields in the OpenAPI document.
 //!
-//! The command line also reads the responses of earlier releases. So a new member of a response is
-//! an `Option`, or has `#[serde(default)]`, with `#[schemars(!default)]` if the node always sends
-//! it. These releases refuse unknown members in a request, so a new one there is an `Option` too.
+//! The CLI also reads responses from earlier releases, so a new response field must be an `Option`
+//! or have `#[serde(default)]`, plus `#[schemars(!default)]` if the node always sends it. Earlier
+//! releases reject unknown request fields, so a new request field must be an `Option` too.
 
 pub use crate::findings::check::{Check, Finding, Level};
 pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};

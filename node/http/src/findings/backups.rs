@@ -1,15 +1,16 @@
-//! Findings about the backups of all members that answer.
+//! Findings about the backups of all reachable members.
 
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, SET_BACKUP};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
 use curfew_model::domain::Moment;
 
-/// As in the alert `CurfewBackupMissing`, milliseconds.
+/// The maximum age of a backup, in milliseconds. Matches the `CurfewBackupMissing` alert.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// A backup on a longer schedule may be 5 % late: the milliseconds for each second of the schedule.
 const PATIENCE_MS: u64 = 1_050;
-/// A node writes a part every 4 seconds, milliseconds.
+/// The maximum lag of the revocation log, in milliseconds. A node writes a log file every 4
+/// seconds.
 const LAG_MAX_MS: u64 = 15_000;
 const MAKE_ONE: &str =
     "Check the backup destination. To create a backup now, run `curfew backup --out FILE`.";

@@ -1,4 +1,4 @@
-//! Findings about the certificates of a member.
+//! Findings about a member's certificates.
 
 use super::check::{Check, Finding};
 use super::words::listed;

@@ -1,5 +1,5 @@
-//! The list of all checks, and the form of a finding. docs/reference/findings.md has the same
-//! list.
+//! Defines all checks and the structure of a finding. docs/reference/findings.md lists the same
+//! checks.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The verdict on a cluster, as one node sees it.
+//! Findings about the cluster's health, as seen by one node.
 
 use super::backups::Backups;
 use super::certificates::check_certificates;
@@ -19,8 +19,8 @@ pub(crate) struct CheckedCluster<'a> {
     pub(crate) stopped: Option<&'a str>,
     pub(crate) timing: NodeTiming,
     pub(crate) now: Moment,
-    /// Whether the findings may have the addresses of peers, and the texts of members. These name
-    /// files and cluster secrets.
+    /// Whether findings may include peer addresses and the messages reported by members, which
+    /// mention files and cluster secrets.
     pub(crate) has_details: bool,
     /// The application whose refusals a caller without details sees.
     pub(crate) application: Option<&'a str>,
@@ -240,7 +240,7 @@ impl CheckedCluster<'_> {
         })
     }
 
-    /// The conditions `fresh`, `leader` and `certificate` have findings of their own.
+    /// The conditions `fresh`, `leader`, and `certificate` are covered by separate findings.
     fn conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
         const NOT_READY: &str =
             "The node is not ready to serve requests. Only the other nodes can accept logins.";

@@ -1,4 +1,5 @@
-//! Findings about providers and webhooks: logouts that do not arrive, or do not leave.
+//! Findings about identity providers and webhooks, which detect logouts that are not being received
+//! or delivered.
 
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, count};
@@ -232,7 +233,8 @@ fn signals_stopped(added: &AddedProvider) -> Option<Finding> {
     })
 }
 
-/// The command that links these tokens. For an existing provider, it has a placeholder for the present options.
+/// The command that links these tokens. For an existing provider, it contains a placeholder for the
+/// provider's current options.
 pub(crate) fn linking_command(state: &State, application: &str, token: &UnlinkedToken) -> String {
     let UnlinkedToken {
         issuer,

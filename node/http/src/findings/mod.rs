@@ -1,7 +1,8 @@
-//! The checks behind the verdict of the console, of `curfew cluster status` and of `curfew doctor`.
+//! The checks that the console, `curfew cluster status`, and `curfew doctor` report.
 //!
-//! `check.rs` lists all findings. The other files are pure functions from facts to findings: they
-//! read no clock and ask no node. `curfew doctor` adds the findings about the machine that it runs on.
+//! `check.rs` lists all findings. The other files contain pure functions that compute findings
+//! without reading a clock or contacting a node. `curfew doctor` adds findings about the machine
+//! that it runs on.
 
 mod backups;
 pub(crate) mod certificates;

@@ -1,4 +1,4 @@
-//! What the machines of a cluster lack for production. Only operators see these findings.
+//! Production readiness findings, which only operators can see.
 
 use super::check::{Check, Finding};
 use super::words::{SET_BACKUP, nodes_with};
@@ -19,7 +19,8 @@ pub(crate) struct Production<'a> {
 }
 
 impl Production<'_> {
-    /// In the order in which to mend them: after the last one, commands need `--key-file`.
+    /// Returns the findings in the order in which to fix them. The root key comes last because
+    /// commands need `--key-file` once it has been removed.
     pub(crate) fn lacks(&self) -> Vec<Finding> {
         let found = [
             self.service(),

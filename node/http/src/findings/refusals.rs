@@ -1,4 +1,4 @@
-//! Findings about the Redis commands that applications were refused.
+//! Findings about Redis commands that Curfew rejected.
 
 use super::check::{Check, Finding};
 use super::words::count;

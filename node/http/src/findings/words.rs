@@ -1,9 +1,9 @@
-//! Parts of the sentences in findings.
+//! Shared phrases and formatting helpers for findings.
 
 use curfew_model::domain::Moment;
 use std::fmt::Display;
 
-/// Stands for a text that the caller may not see.
+/// Replaces a message that the caller is not allowed to see.
 pub(super) const SEE_STATUS: &str = "For details, run `curfew cluster status` on a node's machine.";
 
 pub(super) const SET_BACKUP: &str = "On each node's machine, run `sudo curfew service install \

@@ -1,4 +1,4 @@
-//! Cursors of lists: where the next page begins. Clients must not interpret them.
+//! Pagination cursors, which mark where the next page begins. They are opaque to clients.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,4 @@
-//! Values that a response shows as text.
+//! Serializes values as strings.
 
 use serde::Serializer;
 use std::fmt::Display;

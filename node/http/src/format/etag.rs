@@ -1,4 +1,4 @@
-//! Entity tags: what `If-Match` and `If-None-Match` ask for (RFC 9110, sections 8.8.3 and 13.1).
+//! Parses the entity tags in `If-Match` and `If-None-Match` (RFC 9110, sections 8.8.3 and 13.1).
 
 use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use curfew_service::error::Problem;

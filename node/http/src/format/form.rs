@@ -1,4 +1,4 @@
-//! Forms, as OAuth clients send them (RFC 6749, section 3.2).
+//! Parses the forms that OAuth clients send (RFC 6749, section 3.2).
 
 use super::query::decode;
 use curfew_service::error::{Kind, Problem};

@@ -1,4 +1,4 @@
-//! Reads headers strictly.
+//! Parses headers strictly.
 
 use actix_web::http::header::{HeaderMap, HeaderName};
 use curfew_service::error::{Kind, Problem};

@@ -1,5 +1,5 @@
-//! How the API reads and writes values: forms, query strings, entity tags, and the pages of
-//! lists. What is malformed is refused with a text that names it.
+//! Parsing and formatting for forms, query strings, entity tags, and pagination. Malformed input is
+//! rejected with an error that identifies it.
 
 pub(crate) mod cursor;
 pub(crate) mod display;

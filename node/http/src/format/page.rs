@@ -1,4 +1,4 @@
-//! Pages of lists.
+//! Pagination of lists.
 
 use super::cursor::{self, List};
 use super::query::Query;

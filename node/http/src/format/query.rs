@@ -1,5 +1,5 @@
-//! Reads query strings strictly: unknown parameters, repeated parameters and credentials are
-//! refused.
+//! Parses query strings strictly, rejecting unknown parameters, repeated parameters, and
+//! credentials.
 
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{holds_credential, printable};

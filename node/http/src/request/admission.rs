@@ -1,7 +1,7 @@
-//! Admits a request: checks its method, its query string, its API key with the scope, and its
-//! headers. Then it waits for the position that the client has seen.
+//! Request admission. Validates the method, query string, API key, scope, and headers, and then
+//! waits until the node has reached the position that the client sent.
 //!
-//! `service/src/identify.rs` finds the caller.
+//! `service/src/identify.rs` identifies the caller.
 
 use super::body::has_body;
 use super::call::{Call, Effect};

@@ -1,4 +1,4 @@
-//! Hands a request to the audit log when it has ended, however it has ended.
+//! Records a request in the audit log when it finishes, regardless of the outcome.
 
 use super::context::ApiContext;
 use super::route::Route;
@@ -50,7 +50,7 @@ impl<'a> AuditGuard<'a> {
 
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
-        // A second panic would end the process.
+        // A second panic would abort the process.
         let Some(route) = self.route.filter(|_| !std::thread::panicking()) else {
             return;
         };

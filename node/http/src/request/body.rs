@@ -1,4 +1,4 @@
-//! Reads the body of a request strictly.
+//! Reads and strictly validates request bodies.
 
 use super::call::{BodyLimit, Call};
 use crate::format::form::{FORM, Form};
@@ -25,8 +25,8 @@ const MANY_SESSIONS_MAX_BYTES: usize = 4 << 20;
 /// How long a body may take to arrive.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// If the body is complete later than this after the head, the API key is checked again,
-/// milliseconds.
+/// The API key is checked again if the body arrives more than this many milliseconds after the
+/// headers.
 const IDENTITY_GOOD_MS: u64 = 100;
 
 impl Call {
@@ -39,8 +39,8 @@ impl Call {
         self.body_of_type(&["application/json"]).await
     }
 
-    /// Like [`Self::body`], if this member has the data beside a session. The rest of the body may
-    /// not be larger than any other body.
+    /// Like [`Self::body`], for a body in which the field `member` contains session data. The rest
+    /// of the body is subject to the regular size limit.
     ///
     /// # Errors
     /// As [`Self::body`].
@@ -129,7 +129,7 @@ impl Call {
         Ok(self.body.clone())
     }
 
-    /// Names the setting that has refused the data beside a session.
+    /// Adds the name of the limiting setting to an error about oversized session data.
     fn naming_the_setting(&self, problem: Problem) -> Problem {
         if problem.kind() == Kind::BodyTooLarge && self.body_limit == BodyLimit::Data {
             let detail = format!("{} (set by session_data_max_bytes)", problem.detail());

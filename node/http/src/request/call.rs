@@ -1,4 +1,4 @@
-//! An admitted request: its caller and its parameters.
+//! An admitted request, with its caller and parameters.
 
 use super::context::ApiContext;
 use crate::format::header::one_header;
@@ -58,11 +58,11 @@ impl Effect {
 pub(crate) enum BodyLimit {
     /// As the setting `api.body_max_bytes` says.
     Setting,
-    /// As the policy's `session_data_max_bytes` says: the body is the data beside a session.
+    /// The body is session data, limited by the policy's `session_data_max_bytes`.
     Data,
     /// Four megabytes: the body has many sessions with their data.
     ManySessions,
-    /// Both together: a member of the body is such data, in Base64.
+    /// The sum of both limits, because one field of the body is Base64-encoded session data.
     SettingAndData,
 }
 

@@ -1,5 +1,5 @@
-//! The address of the client that has sent a request. Behind a proxy, it is in a header of the
-//! proxy.
+//! Determines the client's IP address. Behind a trusted proxy, the address comes from a header that
+//! the proxy sets.
 
 use actix_web::http::header::{FORWARDED, HeaderMap, HeaderName, X_FORWARDED_FOR};
 use curfew_service::outbound::network::IpNetwork;
@@ -51,8 +51,8 @@ fn last_first<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<It
         .filter(|element| !element.is_empty())
 }
 
-/// Splits a text at a character that is not between quotation marks. The text is read from its end.
-/// So an opening quotation mark from a client cannot hide what a proxy has appended.
+/// Splits a string at each unquoted separator. The string is read from the end, so that an opening
+/// quotation mark from a client cannot hide what a proxy appended.
 fn split_from_end(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     iter::from_fn(move || {

@@ -1,5 +1,5 @@
-//! `confirm`: how far a revocation must have spread before the response (G4), and which nodes and
-//! verifiers did not acknowledge it.
+//! The `confirm` option, which sets how far a revocation must propagate before the response (G4),
+//! and the report of which nodes and verifiers did not acknowledge it.
 
 use super::call::Call;
 use super::context::ApiContext;
@@ -54,10 +54,10 @@ impl ConfirmLevel {
         self == Self::Everywhere
     }
 
-    /// Waits until the revocation is confirmed; `None` for `quorum`.
+    /// Waits until the revocation is confirmed. Returns `None` for `quorum`.
     ///
     /// # Errors
-    /// [`Kind::OutcomeUnknown`]: the revocation is applied, but cannot be confirmed at present.
+    /// [`Kind::OutcomeUnknown`] if the revocation was applied but cannot currently be confirmed.
     pub(crate) async fn wait(
         self,
         call: &Call,

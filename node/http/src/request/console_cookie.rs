@@ -1,5 +1,5 @@
-//! The cookie of the console. It holds a session token that stands for the API key that has signed
-//! in.
+//! The console's cookie. It contains a session token that represents the API key that was used to
+//! sign in.
 
 use crate::format::header::one_header;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
@@ -23,8 +23,8 @@ pub(crate) fn unset() -> String {
     format!("{NAME}=; Max-Age=0; {ATTRIBUTES}")
 }
 
-/// The session token in the cookie; `None` without one, or if the request has an API key of its
-/// own.
+/// The session token in the cookie. Returns `None` if there is no such cookie or if the request has
+/// an API key.
 pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
     if headers
         .get_all(AUTHORIZATION)
@@ -41,8 +41,8 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
         .find_map(|text| SessionToken::parse(text.trim_matches('"')).ok())
 }
 
-/// Whether a value of `Authorization` may hold an API key. A proxy with a login of its own passes
-/// on what the browser sent for that login, or a JWT.
+/// Whether an `Authorization` value could contain an API key. An authenticating proxy forwards
+/// either the browser's credentials for that proxy or a JWT.
 fn may_be_api_key(value: &str) -> bool {
     let (scheme, sent) = value.split_once(' ').unwrap_or((value, ""));
     scheme.eq_ignore_ascii_case("bearer") && !is_jwt(sent.trim_start())

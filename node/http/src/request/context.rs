@@ -1,4 +1,4 @@
-//! What all requests share: the modules of the node that they use, and the settings.
+//! The node components and settings that all requests share.
 
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
@@ -20,9 +20,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How many requests with an unknown API key may wait for a barrier. Further ones are refused.
+/// The maximum number of requests with an unknown API key that can wait for a barrier. Any more are
+/// rejected.
 const UNKNOWN_KEYS_MAX: usize = 1_024;
-/// How many searches may visit all sessions at the same time. Further ones wait.
+/// The maximum number of concurrent scans of all sessions. Additional searches wait.
 const SCANS_MAX: usize = 2;
 
 /// The settings of the HTTP API.

@@ -1,5 +1,5 @@
-//! Handles every request: finds its ids, admits it, calls the handler of its route, and completes
-//! the response with its log line and metrics.
+//! The entry point for every request. Extracts the request's IDs, admits it, calls the route's
+//! handler, and records the log line and metrics.
 
 use super::audit_note::AuditGuard;
 use super::call::{About, Call};
@@ -37,7 +37,7 @@ pub(crate) const REQUEST_ID: &str = "x-request-id";
 pub(crate) static REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// The longest request id that is accepted from a client, characters.
+/// The maximum length of a client-supplied request ID, in characters.
 const REQUEST_ID_MAX: usize = 128;
 
 /// Handles one request, from its headers to its response.
@@ -245,7 +245,7 @@ impl<'a> RequestArrival<'a> {
 /// The ids of one request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestIds {
-    /// The client's id if it is 1 to 128 visible ASCII characters, else a random one.
+    /// The client's ID if it is 1 to 128 visible ASCII characters, and a random ID otherwise.
     pub request_id: String,
     /// The trace id of `traceparent` (W3C Trace Context), if there is a well-formed one.
     pub(crate) trace_id: Option<String>,

@@ -1,5 +1,5 @@
-//! How a request asks for recent data: by `consistency`, or by `Curfew-Position`, with which the answer
-//! includes that write.
+//! Read consistency. A request can specify a `consistency` level, or send `Curfew-Position` to
+//! require that the response reflects an earlier write.
 
 use super::call::Call;
 use super::position::POSITION;

@@ -1,7 +1,7 @@
 //! The two kinds of handlers. A route is a type that implements [`ReadRequest`] or
-//! [`WriteRequest`]: the type defines how the request is read, what is decided from the state, and
-//! how the response looks. This module does the rest: it applies the read level, decides again when
-//! this node may have been behind, and replays the responses of recorded writes.
+//! [`WriteRequest`], which define how to parse the request, evaluate it against the state, and
+//! build the response. This module does the rest: it enforces the consistency level, reevaluates
+//! the request if this node may have been behind, and replays the responses to recorded writes.
 
 use super::call::{Call, HandlerResult};
 use super::{idempotency, position};
@@ -24,8 +24,8 @@ pub(crate) trait ReadRequest: Sized {
     /// Reads the parameters and the body.
     async fn read(call: &mut Call) -> Result<Self, Problem>;
 
-    /// Looks up the answer in the state. A refusal that may be outdated is decided again after a
-    /// barrier.
+    /// Looks up the result in the state. A rejection that may be based on outdated state is
+    /// reevaluated after a barrier.
     fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem>;
 
     /// Builds the response.

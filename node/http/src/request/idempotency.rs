@@ -1,13 +1,13 @@
-//! `Idempotency-Key`: a retry of a write gets the response of the first request (G7), on any node.
+//! `Idempotency-Key` support: a retried write receives the original response (G7) from any node.
 //!
-//! [`write`](super::handler::write) does this for every route. A route builds its response
-//! from what was written, so it builds the same response for the first request and for a retry.
+//! [`write`](super::handler::write) implements this for every route. A route builds its response
+//! from what was written, so the first request and a retry produce the same response.
 //!
-//! A new write does not wait for a majority before it is proposed. Changes outside the replicated
-//! state are the exception, because `apply` cannot recognize a retry of them. If this node already
-//! knows the write, it replays the response after a barrier, because the response shows the current
-//! status of the session. If the route refuses the request, this node looks for a recorded write
-//! after a barrier: the first request may have caused the refusal.
+//! A new write does not check with a quorum before it is proposed. Changes outside the replicated
+//! state are the exception, because `apply` cannot detect that they are retries. If this node
+//! already knows about the write, it replays the response after a barrier, because the response
+//! includes the session's current status. If the route rejects the request, this node looks for a
+//! recorded write after a barrier, because the first request may have caused the rejection.
 
 use super::call::Call;
 use crate::format::header::one_header;
@@ -22,7 +22,7 @@ use curfew_service::write::AppliedWrite;
 pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The response header that marks a replay.
 const REPLAYED: &str = "idempotency-replayed";
-/// The longest key, bytes.
+/// The maximum key length, in bytes.
 const KEY_MAX_BYTES: usize = 255;
 /// A label that is hashed first, so that these hashes cannot be mistaken for others.
 const LABEL: &[u8] = b"curfew idempotency v1";

@@ -1,6 +1,5 @@
-//! Responses of `authenticate` that the node can send again. A client presents most credentials
-//! many times before anything about their session changes. Then the node only checks that nothing
-//! has changed.
+//! A cache of `authenticate` responses. Most credentials are presented many times before their
+//! session changes, and for those requests the node only has to check that nothing has changed.
 
 use bytes::Bytes;
 use curfew_crypto::tokens::Minted;

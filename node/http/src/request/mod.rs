@@ -1,7 +1,7 @@
-//! What all routes share: how a request is admitted, how recent the state must be, how a write is
-//! proposed, repeated and confirmed, and how its response, log line and metrics are made.
+//! Request handling that all routes share: admission, read consistency, proposing, retrying, and
+//! confirming writes, and producing the response, log line, and metrics.
 //!
-//! Every request enters at `enter::enter`.
+//! Every request starts at `enter::enter`.
 
 pub(crate) mod admission;
 pub(crate) mod audit_note;

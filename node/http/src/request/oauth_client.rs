@@ -1,5 +1,5 @@
-//! The API key of an OAuth client: sent as a bearer token, with Basic authentication, or in the
-//! form (RFC 6749, section 2.3.1).
+//! Extracts an OAuth client's API key from a bearer token, Basic authentication, or the form (RFC
+//! 6749, section 2.3.1).
 
 use super::call::Call;
 use crate::format::form::Form;

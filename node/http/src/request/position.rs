@@ -1,6 +1,6 @@
-//! `Curfew-Position`: a write returns its position in the log. If a read sends this position, the
-//! node first waits until it has applied the log up to there (`freshness`). So a client reads its
-//! own writes on any node.
+//! `Curfew-Position` provides read-your-writes consistency on any node. A write returns its log
+//! position. If a read sends that position, the node first waits until it has applied the log up to
+//! that point (see `freshness`).
 
 use super::call::{Call, HandlerResult};
 use super::context::ApiContext;

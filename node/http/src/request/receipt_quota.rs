@@ -1,5 +1,5 @@
-//! Limits how many receipts a node writes. Each receipt is one more log entry, and an application
-//! may confirm every logout.
+//! Rate-limits receipts, because each receipt is an additional log entry and an application may
+//! confirm every logout.
 
 use curfew_platform::clock::BootTime;
 use std::sync::{Mutex, PoisonError};

@@ -1,5 +1,4 @@
-//! The table of routes consists of these types: a route, the routes of one path, and all paths of a
-//! listener.
+//! The types that make up the route table: a route, and the routes that share a path on a listener.
 
 use super::call::{BodyLimit, Effect, RouteHandler};
 use crate::error_response::ErrorRecipient;
@@ -53,8 +52,8 @@ pub enum RouteAccess {
     /// Like [`Self::Scope`]. OAuth clients can also send the key with Basic authentication or in
     /// the form.
     Client(ApiScope),
-    /// A proxy whose API key has this scope. The key has a header of its own. Any method is
-    /// accepted, because some proxies keep the method of the user's request.
+    /// A proxy whose API key has this scope. The key is sent in a dedicated header. Any method is
+    /// accepted, because some proxies preserve the method of the user's request.
     Proxy(ApiScope),
     /// A user's own session, by its session token.
     User,

@@ -1,5 +1,5 @@
-//! Publishes the CA that clients trust. It is public, and a client needs it before it can send an
-//! API key safely.
+//! Publishes the CA that clients should trust. The route is public, because a client needs the CA
+//! before it can send an API key safely.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;

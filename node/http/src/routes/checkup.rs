@@ -1,5 +1,6 @@
-//! The routes of `curfew doctor`: the findings that concern a caller, and the facts with which it
-//! checks its own settings. They also answer while the node is not fresh.
+//! The routes that `curfew doctor` uses. They return the findings that are relevant to the caller
+//! and the information that it needs to check its own settings. They also work while the node is
+//! stale.
 
 use super::admin::applications::SCOPES;
 use super::health::{self, may_see_details};
@@ -110,8 +111,8 @@ pub(crate) async fn for_key(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(checkup))
 }
 
-/// `GET /verdict`. A node that is not fresh refuses the cookie of every console. So it tells anybody
-/// who reaches `admin` why, without details.
+/// `GET /verdict`. A stale node rejects all console cookies, so it explains the reason, without
+/// details, to anyone who can reach `admin`.
 pub(crate) async fn without_key(call: Call) -> HandlerResult {
     let has_details = may_see_details(&call)?;
     if !has_details && call.shared.cluster.freshness().fresh {

@@ -1,4 +1,4 @@
-//! The health of a process, and its metrics.
+//! Liveness, readiness, and metrics routes.
 
 use crate::findings::certificates::why_unusable;
 use crate::findings::cluster::CheckedCluster;
@@ -46,8 +46,8 @@ impl Condition {
         Self::new(name, true, held)
     }
 
-    /// A condition without which the process is still ready. Requests that need it get an error of
-    /// their own.
+    /// A condition that does not affect readiness. Requests that depend on it fail with a specific
+    /// error.
     pub fn wanted(name: &'static str, held: Result<String, String>) -> Self {
         Self::new(name, false, held)
     }
@@ -100,7 +100,7 @@ pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     }
 }
 
-/// Lets every member learn the failing conditions and the certificates of this node.
+/// Shares this node's failing conditions and certificates with the other members.
 pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
     let node = Arc::downgrade(shared);
     shared.cluster.report_health(move || {
@@ -297,7 +297,7 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
     )
 }
 
-/// A text for the operator: what is wrong with the clock, then what to do.
+/// A message for the operator that describes the clock problem and its fix.
 fn clock_advice(why: ClockRejection) -> String {
     let what = match why {
         ClockRejection::Stepped => "the wall clock jumped, so this node is ignoring it",

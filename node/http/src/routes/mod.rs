@@ -1,4 +1,5 @@
-//! The HTTP routes. [`table`] lists them all; the other modules have their handlers and bodies.
+//! The HTTP routes. [`table`] lists all of them, and the other modules contain their handlers and
+//! body types.
 
 #[expect(missing_docs, reason = "see `types`")]
 pub(crate) mod admin;

@@ -1,5 +1,5 @@
-//! The routes to which a login provider pushes its tokens. The signature is the credential, so the
-//! content type does not matter.
+//! The routes to which an identity provider pushes its tokens. The signature authenticates the
+//! request, so the content type is not checked.
 
 use crate::format::form::Form;
 use crate::request::call::{Call, HandlerResult};

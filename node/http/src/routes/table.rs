@@ -1,11 +1,11 @@
-//! The table of all routes: method, path, listener, who may call it, its effect on the state, query
-//! parameters, handler, and the types of request and response.
+//! The route table. Each entry specifies the method, path, listeners, required access, effect on
+//! the state, query parameters, handler, and request and response types.
 //!
-//! The doc comments in the table are the texts of the OpenAPI document. The first paragraph of a
-//! route is its summary. The doc comments of the types describe the members.
+//! The doc comments in the table become the descriptions in the OpenAPI document, and the first
+//! paragraph of each route is its summary. The doc comments on the types describe their fields.
 //!
-//! A path that is not in the table is 404. Tests ask each route without a key, and with a key that
-//! lacks the scope.
+//! Paths that are not in the table return 404. Tests call every route without a key and with a key
+//! that lacks the required scope.
 
 use super::admin::activity::ActivityShape;
 use super::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest};
@@ -74,7 +74,8 @@ macro_rules! routes {
         /// The name and the description of each group of routes.
         pub(crate) static GROUPS: &[(&str, &str)] = &[$( ($group, concat!($($about_group, "\n"),+)) ),+];
 
-        /// All routes. If two patterns match a path, one without parameters counts, else the first.
+        /// All routes. If two patterns match a path, a pattern without parameters takes precedence.
+        /// Otherwise, the first one wins.
         pub static ROUTES: &[Route] = &[$($( Route {
             group: $group,
             about: concat!($($about, "\n"),+),

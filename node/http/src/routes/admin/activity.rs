@@ -1,4 +1,4 @@
-//! The logins and logouts of the whole cluster in the last hour, as this node has counted them.
+//! Cluster-wide logins and logouts in the last hour, as counted by this node.
 
 use crate::format::display::{display, display_if_there};
 use crate::request::call::{Call, HandlerResult};

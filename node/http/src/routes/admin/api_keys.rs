@@ -1,8 +1,8 @@
-//! API keys: create, list, rotate, revoke. The response that creates a secret shows it. Afterwards
-//! only a retry with the same `Idempotency-Key` shows it again.
+//! Routes to create, list, rotate, and revoke API keys. A secret is returned only when it is
+//! created, or in a retry with the same `Idempotency-Key`.
 //!
-//! A caller can grant only scopes that its own key has. This holds for a rotation too, because its
-//! response shows a secret.
+//! A caller can grant only scopes that its own key has. This also applies to rotation, because the
+//! response contains a secret.
 
 use crate::format::cursor::List;
 use crate::format::page::{cut, page};

@@ -1,4 +1,5 @@
-//! Applications: add, list, show, remove. The API keys of an application reach only its own sessions.
+//! Routes to add, list, show, and remove applications. An application's API keys can access only
+//! its own sessions.
 
 use super::api_keys::{ApiKeyShape, may_grant, name};
 use super::connection::{ClusterAccess, ConnectionShape, KEY_PLACEHOLDER};
@@ -30,7 +31,7 @@ pub(crate) const SCOPES: [ApiScope; 4] = [
 ];
 /// Verifiers accept the first of these unless they are told another one.
 const RESERVED_AUDIENCES: [&str; 2] = ["curfew", console::AUDIENCE];
-/// The longest audience, bytes.
+/// The maximum length of an audience, in bytes.
 const AUDIENCE_MAX_BYTES: usize = 255;
 
 /// An application.

@@ -1,4 +1,4 @@
-//! What providers and webhooks have in common: the rule for their names, and how they last fared.
+//! Name validation and delivery status, which providers and webhooks share.
 
 use curfew_model::domain::Attempts;
 use curfew_service::error::Problem;

@@ -1,5 +1,5 @@
-//! The audit log: who has called what, from where, and with which result. `request/audit_note.rs`
-//! notes the calls.
+//! The audit log route, which shows who called what, from where, and with what result.
+//! `request/audit_note.rs` records the calls.
 
 use crate::format::cursor::{self, List};
 use crate::format::page::page;

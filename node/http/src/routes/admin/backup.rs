@@ -1,8 +1,7 @@
-//! `POST /admin/v1/backup`: a backup of the state of this node, made while it is sent.
+//! `POST /admin/v1/backup` streams a backup of this node's state while creating it.
 //!
-//! A caller can lose a backup after it was sent, for example on a full disk. So a caller can ask
-//! the node to count the backup only when the caller has stored it. Other callers need not know of
-//! this.
+//! A caller can lose a backup after it has been sent, for example because of a full disk. A caller
+//! can therefore opt in to having the node count the backup only once the caller has stored it.
 
 use crate::format::header::one_header;
 use crate::request::call::{Call, HandlerResult};
@@ -25,7 +24,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 const LOG_TARGET: &str = "curfew_api::admin::backup";
 
-/// The longest passphrase, bytes.
+/// The maximum length of a passphrase, in bytes.
 const PASSPHRASE_MAX_BYTES: usize = 1_024;
 /// How long the snapshot may take.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
@@ -190,8 +189,8 @@ pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: 
     }
 }
 
-/// Counts a backup that is stored and has every write that was acknowledged before it. Returns the
-/// present time.
+/// Records a stored backup that includes every previously acknowledged write. Returns the current
+/// time.
 fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Moment {
     let now = Moment(cluster.clock().wall_ms());
     cluster.note_backups(|backups| backups.last_at = Some(now));

@@ -1,5 +1,5 @@
-//! Routes for operators: the state of the cluster, its members, its leader, and the counters of the
-//! session actors.
+//! Operator routes for the cluster's status, membership, and leadership, and for the session actor
+//! counters.
 
 use crate::findings::check::Finding;
 use crate::request::call::{Call, HandlerResult};
@@ -21,7 +21,7 @@ use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The longest address of a member, bytes.
+/// The maximum length of a member's address, in bytes.
 const ADDRESS_MAX_BYTES: usize = 255;
 
 /// `GET /admin/v1/cluster`: shows the cluster as this node sees it. Without `consistency=strict`

@@ -1,5 +1,5 @@
-//! What an application needs to connect to the cluster, as environment variables. The command line
-//! and the console only show it.
+//! Builds the environment variables that an application needs to connect to the cluster. The CLI
+//! and the console only display them.
 
 use crate::findings::logouts::only_node_at;
 use crate::request::context::ApiContext;

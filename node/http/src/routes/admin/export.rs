@@ -1,9 +1,9 @@
-//! `GET /v1/revocations/export`: everything that ended after a position, for a restore from a
-//! backup.
+//! `GET /v1/revocations/export` returns everything that ended after a position, for use when
+//! restoring a backup.
 //!
-//! The feed tells what services must refuse. A restore must also know which API keys are gone, and
-//! which sessions have another token. One read of the state shows all of this together, so no part
-//! of it can be missing.
+//! The revocation feed reports what services must reject. A restore also needs to know which API
+//! keys were deleted and which sessions have a new token. The export collects all of this in a
+//! single read of the state, so that nothing can be missed.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::routes::revocations::position;
@@ -167,7 +167,8 @@ struct EndedSince {
     revocations: Vec<Arc<RevocationEntry>>,
     changed: ChangedSessions,
     early_ends: Vec<EarlyEnd>,
-    /// The index of the last entry in this part that answered a theft, or gave a session another user.
+    /// The index of the last entry in this export that replaced a compromised secret or changed a
+    /// session's user.
     stored_below: Option<LogIndex>,
     api_keys: Vec<ExistingApiKey>,
     policy: ExportedPolicy,

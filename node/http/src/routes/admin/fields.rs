@@ -1,5 +1,5 @@
-//! Shows the keys and fields that the stored sessions of an application have. Sets which fields name the
-//! user and the device, and which keys are no sessions.
+//! Reports the keys and fields in an application's stored sessions. Also configures which fields
+//! identify the user and the device, and which keys are non-session keys.
 
 use crate::findings::logouts::linking_command;
 use crate::request::call::{Call, HandlerResult};

@@ -1,5 +1,5 @@
-//! `POST /admin/v1/sessions/import`: takes over sessions of another store, as `curfew import` reads
-//! them from a Redis.
+//! `POST /admin/v1/sessions/import` imports sessions from another store, such as those that
+//! `curfew import` reads from Redis.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};

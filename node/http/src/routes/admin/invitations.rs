@@ -1,8 +1,7 @@
-//! Invitations for new nodes: create, list, revoke. The response that creates an invitation shows
-//! its code, which contains the secret. Afterwards only a retry with the same `Idempotency-Key`
-//! shows it again.
+//! Routes to create, list, and revoke invitations for new nodes. An invitation's code contains its
+//! secret and is returned only at creation, or in a retry with the same `Idempotency-Key`.
 //!
-//! A member of the cluster can do everything, so an invitation can be created only with all scopes.
+//! A member has full access to the cluster, so creating an invitation requires every scope.
 
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
@@ -24,7 +23,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// How long an invitation is valid by default, seconds.
+/// The default lifetime of an invitation, in seconds.
 const EXPIRES_IN_SECONDS: u64 = 1_800;
 
 /// How many nodes the invitation is for, and how long it is valid.

@@ -1,8 +1,8 @@
-//! The routes of operators: the cluster and its members, the policy, signing keys, API keys,
-//! invitations, backups, the audit log, the activity of the last hour, the search for sessions, and
-//! receipts.
+//! Operator routes: the cluster and its members, the policy, signing keys, API keys, invitations,
+//! backups, the audit log, recent activity, session search, and receipts.
 //!
-//! An API key with `own_sessions` cannot have a scope of these routes, so they show all sessions.
+//! These routes expose all sessions, which is safe because an API key with `own_sessions` cannot
+//! have their scopes.
 
 pub(crate) mod activity;
 pub(crate) mod api_keys;

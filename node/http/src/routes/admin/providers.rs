@@ -1,4 +1,4 @@
-//! Login providers: add, list, remove.
+//! Routes to add, list, and remove identity providers.
 
 use super::attempts::{AttemptsShape, check_name};
 use super::connection::ClusterAccess;
@@ -20,7 +20,7 @@ use curfew_state::{AddedProvider, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The longest client id or audience, bytes.
+/// The maximum length of a client ID or audience, in bytes.
 const AUDIENCE_MAX_BYTES: usize = 1_024;
 
 /// A client registered with an identity provider.

@@ -21,7 +21,7 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often it looks during that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// A revocation is recent for `max_staleness` and this much more, milliseconds.
+/// A revocation is considered recent for `max_staleness` plus this many milliseconds.
 const RECENT_MS: u64 = 10_000;
 
 /// `GET /admin/v1/receipts/{position}`

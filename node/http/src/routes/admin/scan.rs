@@ -1,8 +1,8 @@
-//! Visits all sessions, for searches that have no index. An index of user ids or addresses would
-//! cost memory for each session and time for each start.
+//! Scans all sessions, for searches that have no index. An index on user IDs or addresses would
+//! cost memory for every session and time for every login.
 //!
-//! A scan runs on a thread of its own, and holds the lock of the state for one slice at a time. It
-//! stops when its request is dropped.
+//! A scan runs on a dedicated thread and holds the state lock for one slice at a time. It stops
+//! when its request is dropped.
 
 use crate::request::call::Call;
 use crate::routes::sessions::device::Attributes;
@@ -103,8 +103,8 @@ pub(super) fn address(text: &str) -> Option<IpAddr> {
     address.map(|address| address.to_canonical())
 }
 
-/// Whether the canonical JSON of a session's attributes has this address. Only a text that seems to
-/// have it is parsed.
+/// Whether the canonical JSON of a session's attributes contains this address. The JSON is parsed
+/// only if a quick string search finds a match.
 fn has_address(attributes: &str, wanted: IpAddr) -> bool {
     let is_wanted = |text: &str| address(text) == Some(wanted);
     let mut values = attributes.split("\"ip").skip(1).filter_map(|rest| {

@@ -1,4 +1,5 @@
-//! For a receiver that refuses messages: the headers that it needs, the next message, and skipping that.
+//! Routes for troubleshooting a receiver that rejects messages: set custom headers, inspect the
+//! next message, and skip it.
 
 use super::webhooks::{change, find};
 use crate::request::call::{Call, HandlerResult};

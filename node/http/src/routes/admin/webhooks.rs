@@ -1,4 +1,5 @@
-//! Webhooks: add, list, test, rotate, resume, remove. `webhook_messages.rs` has the headers, and skipping.
+//! Routes to add, list, test, rotate, resume, and remove webhooks. `webhook_messages.rs` handles
+//! custom headers and skipping messages.
 
 use super::attempts::{AttemptsShape, check_name};
 use crate::request::call::{Call, HandlerResult};

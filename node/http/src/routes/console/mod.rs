@@ -1,4 +1,4 @@
-//! The console, a page for operators: its files, and how an operator signs in.
+//! The operator web console: its static files and sign-in routes.
 
 pub(crate) mod page;
 pub(crate) mod sign_in;

@@ -1,4 +1,4 @@
-//! The page of the console: `node/http/console`, embedded in the program.
+//! Serves the console's files from `node/http/console`, which are embedded in the binary.
 
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};

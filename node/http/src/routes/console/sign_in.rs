@@ -1,8 +1,8 @@
-//! Signs operators in to the console and out of it. `page.rs` serves the page itself.
+//! Console sign-in and sign-out. `page.rs` serves the page itself.
 //!
-//! Signing in exchanges an API key for a session of the cluster. The session token is in a cookie,
-//! and stands for the API key in each request of the page. So the page has the current scopes of
-//! the key, and it uses the same routes as any other client.
+//! Signing in exchanges an API key for a Curfew session. The session token is stored in a cookie
+//! and represents the API key in each of the page's requests. The page therefore has the key's
+//! current scopes and uses the same routes as any other client.
 
 use crate::format::display::display_if_there;
 use crate::request::call::{Call, HandlerResult};

@@ -1,4 +1,4 @@
-//! `/v1/forward-auth`: a proxy asks whether a user's request may pass, and which user sent it.
+//! `/v1/forward-auth` tells a reverse proxy whether to allow a request and which user sent it.
 //!
 //! `Authorization` and `Cookie` belong to the user's request, so the proxy sends its own API key in
 //! `Curfew-Api-Key`. Nothing else in the user's request is trusted.
@@ -22,7 +22,8 @@ use std::sync::Arc;
 
 /// The name of the cookie that may hold the credential. Without this header, cookies are ignored.
 static COOKIE_NAME: HeaderName = HeaderName::from_static("curfew-cookie");
-/// The begin of the key under which the application keeps a session. The cookie has the rest.
+/// The prefix of the key under which the application stores a session. The cookie contains the rest
+/// of the key.
 static KEY_PREFIX: HeaderName = HeaderName::from_static("curfew-key-prefix");
 /// The audience that the session must have. Without this header, any audience will do.
 static AUDIENCE: HeaderName = HeaderName::from_static("curfew-audience");
@@ -61,7 +62,8 @@ fn tokens_of(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
     };
     let made = match carrier.find_all(values(headers, &AUTHORIZATION), values(headers, &COOKIE)) {
         Ok(made) => made,
-        // Beside the application's own cookie, the header may be the application's too.
+        // If the request has the application's own cookie, the header may be meant for the
+        // application too.
         Err(Malformed::Header) if !own.is_empty() => Vec::new(),
         Err(malformed) => return Err(Problem::new(Kind::InvalidRequest, malformed.to_string())),
     };
@@ -72,8 +74,8 @@ fn tokens_of(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
 async fn judge(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>, Problem> {
     let audience = one_header(call.headers(), &AUDIENCE)?;
     let mut verdicts = Vec::with_capacity(tokens.len());
-    // Before a node refuses the token of an unknown or expired session, it asks a majority. If a
-    // browser sends an old cookie beside a valid one, this must not happen with each request.
+    // A node checks with a quorum before it rejects the token of an unknown or expired session.
+    // Avoid doing that on every request when a browser sends an old cookie along with a valid one.
     let (active, others) = if tokens.len() > 1 {
         tokens
             .into_iter()

@@ -1,7 +1,8 @@
-//! Session tokens of an application in the cookies of a user's request.
+//! Extracts an application's own session tokens from the cookies in a user's request.
 //!
-//! A web framework keeps a session under a key. The cookie has the end of that key, and often a
-//! signature. The signature needs no check here: an id that was drawn at random cannot be guessed.
+//! A web framework stores each session under a key. The cookie contains the last part of that key,
+//! often with a signature. The signature doesn't need to be verified here, because a random ID
+//! cannot be guessed.
 
 use crate::format::query::decode;
 use base64::Engine as _;
@@ -10,13 +11,13 @@ use curfew_model::domain::SESSION_TOKEN_PREFIX;
 use curfew_service::json::is_jwt;
 use curfew_service::own_token::hash_of_own;
 
-/// The most tokens of one request. Further ones are ignored.
+/// The maximum number of tokens per request. Any more are ignored.
 const OWN_TOKENS_MAX: usize = 16;
 /// Express writes this before an id that it has signed.
 const SIGNED_BY_EXPRESS: &str = "s:";
 
-/// The tokens that the cookies with this name may stand for. `prefix` is the begin of the key, which
-/// the cookies lack. Cookies with a credential that Curfew has made are left out.
+/// The tokens that the cookies with this name may represent. `prefix` is the start of the key,
+/// which the cookies omit. Cookies that contain a Curfew-generated credential are skipped.
 pub(crate) fn own_tokens<'a>(
     name: &str,
     prefix: &str,

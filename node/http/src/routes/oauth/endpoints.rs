@@ -1,8 +1,8 @@
-//! OAuth routes for clients that know only the issuer: metadata (RFC 8414), introspection (RFC
-//! 7662), revocation (RFC 7009).
+//! OAuth routes for clients that are configured with only the issuer: metadata (RFC 8414),
+//! introspection (RFC 7662), and revocation (RFC 7009).
 //!
-//! A client gets answers about sessions that its application started, and about sessions with its
-//! application in their audience. These routes neither issue a token nor extend its life.
+//! A client can access sessions that its application created and sessions whose audience includes
+//! its application. These routes never issue a token or extend its lifetime.
 
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
@@ -99,8 +99,8 @@ pub(crate) struct Introspected {
     said: Map<String, Value>,
 }
 
-/// The claims that a JWT of the session has. Custom claims that are named like a member of the
-/// response are removed.
+/// The claims that a JWT for the session would contain. Custom claims that have the same name as a
+/// response field are removed.
 fn introspect_session(
     shared: &ApiContext,
     accepted: &AcceptedSession,

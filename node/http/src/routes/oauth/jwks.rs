@@ -14,10 +14,10 @@ use curfew_model::domain::Alg;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::jwt;
 
-/// The longest time for which clients may cache the public keys, seconds. It is never longer than
-/// half of the lead time. Otherwise a cache without the next key could still be in use when that
-/// key begins to sign. The keys of a node that is not fresh may not be cached at all: a key may
-/// have been withdrawn without this node's knowledge.
+/// The maximum time for which clients may cache the public keys, in seconds. The actual time never
+/// exceeds half of the key lead time, because otherwise a cached set without the next key could
+/// still be in use when that key starts signing. Keys from a stale node must not be cached at all,
+/// because the node may have missed a withdrawal.
 const CACHED_MAX_SECONDS: u64 = 300;
 
 /// The content type that every client accepts for a JWK Set.

@@ -1,5 +1,5 @@
-//! The routes for clients that know only the issuer of a JWT: its metadata, its public keys,
-//! introspection and revocation. They follow the standards of OAuth and JWK.
+//! Standard OAuth and JWK routes for clients that are configured with only a JWT's issuer:
+//! metadata, public keys, introspection, and revocation.
 
 pub(crate) mod endpoints;
 pub(crate) mod jwks;

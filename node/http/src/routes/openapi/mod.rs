@@ -1,5 +1,5 @@
-//! The OpenAPI document. It is made from the table of routes, the types of requests and responses,
-//! and the doc comments of both. `docs/reference/openapi.json` is a copy of it.
+//! Generates the OpenAPI document from the route table, the request and response types, and their
+//! doc comments. `docs/reference/openapi.json` is a copy of the result.
 
 mod parameters;
 mod responses;

@@ -1,4 +1,4 @@
-//! The parameters of a route: in the path, in the query, and as headers.
+//! A route's path, query, and header parameters.
 
 use super::responses::DATA;
 use crate::request::call::Effect;

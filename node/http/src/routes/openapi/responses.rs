@@ -1,4 +1,4 @@
-//! The statuses, errors and headers with which a route can respond.
+//! The statuses, errors, and headers that a route can return.
 
 use crate::request::call::Effect;
 use crate::request::route::{Route, RouteAccess};
@@ -22,7 +22,7 @@ const VERSIONED: [&str; 4] = [
     "/admin/v1/policy",
 ];
 
-/// The data beside a session: its body is not JSON.
+/// The session data route, whose body is not JSON.
 pub(super) const DATA: &str = "/v1/sessions/{session_id}/data";
 
 impl Route {

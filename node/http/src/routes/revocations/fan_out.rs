@@ -1,13 +1,13 @@
-//! Wakes the feed streams of one HTTP worker.
+//! Wakes the revocation feed streams of one HTTP worker.
 //!
-//! The hub wakes one task on each worker, and that task wakes the worker's streams. So the thread
-//! that applies the log does the same work for any number of streams. And the streams enter the
-//! worker's own queue together: a task that another thread has woken would wait for every request
-//! that arrives meanwhile.
+//! The hub wakes one task per worker, and that task wakes the worker's streams. As a result, the
+//! thread that applies the log does a constant amount of work regardless of the number of streams.
+//! The streams also enter the worker's local queue together, whereas a task woken by another thread
+//! would wait behind every request that arrives in the meantime.
 //!
-//! A heartbeat goes to one small group of streams after the other, with pauses. So a revocation
-//! never waits for a whole round of heartbeats, here or at the receivers. A stream that still lacks
-//! the heartbeat sends both in one write.
+//! Heartbeats are sent to small groups of streams in sequence, with pauses in between, so that a
+//! revocation never waits for a full round of heartbeats, either here or at the receivers. A stream
+//! that has not sent its heartbeat yet sends both in one write.
 
 use curfew_consensus::feed::{Hub, Urgency};
 use curfew_platform::clock::wait;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// How many streams send a heartbeat together, unless the round would take too long then.
 const GROUP_MIN: usize = 16;
-/// The pause between two groups, milliseconds.
+/// The pause between groups, in milliseconds.
 const PAUSE_MS: u64 = 4;
 /// The pauses of a round take at most this part of the heartbeat interval. The lease of the last
 /// verifier has that much less time left when its heartbeat arrives.

@@ -1,7 +1,7 @@
-//! The feed of revocations over HTTP: the list, the stream, and the acknowledgement.
+//! The HTTP routes of the revocation feed: list, stream, and acknowledge.
 //!
-//! The hub decides what is sent, in which order, and how fresh it is. This module only transports
-//! it.
+//! The hub determines what is sent, in what order, and how fresh it is. This module is only the
+//! transport.
 
 mod fan_out;
 
@@ -30,17 +30,17 @@ use std::convert::Infallible;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// The header in which an SSE client sends the last position that it has read.
+/// The header in which an SSE client sends the last position that it received.
 static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// The header in which a verifier names the scopes of revocations that it knows. Without it, the
-/// verifier does not know `change`.
+/// The header in which a verifier lists the revocation scopes that it supports. A verifier that
+/// omits the header does not support the `change` scope.
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
-/// The longest nonce, characters.
+/// The maximum length of a nonce, in characters.
 const NONCE_MAX: usize = 128;
-/// How long to check whether the log of this cluster has reached a client's position. Without a
-/// result, the stream itself sends `resync` if the client stays ahead.
+/// How long to spend checking whether the cluster's log has reached a client's position. If the
+/// check is inconclusive and the client remains ahead, the stream sends `resync` anyway.
 const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The longest accepted subscriber id, bytes.
+/// The maximum length of a subscriber ID, in bytes.
 const SUBSCRIBER_MAX: usize = 128;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -55,7 +55,7 @@ pub struct RevocationList<Revocation = ListedRevocation> {
     pub next_cursor: Option<String>,
 }
 
-/// `GET /v1/revocations`: a node that is not fresh answers too, and says that it is not.
+/// `GET /v1/revocations`. A stale node also responds, and reports that it is stale.
 pub(crate) async fn list(call: Call) -> HandlerResult {
     let (limit, cursor) = page(&call.query, List::Revocations)?;
     let after = position(call.query.get("after"), "after")?;
@@ -88,7 +88,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
         }))
 }
 
-/// `GET /v1/revocations/stream`: Server-Sent Events, with or without a leader.
+/// `GET /v1/revocations/stream`. Streams Server-Sent Events, even if the cluster has no leader.
 pub(crate) async fn stream(call: Call) -> HandlerResult {
     let resumed = call.header(&LAST_EVENT_ID)?;
     let (after, name) = if resumed.is_some() {
@@ -113,7 +113,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
         .insert_header((CACHE_CONTROL, "no-store"))
         .insert_header(("X-Accel-Buffering", "no"));
     if call.is_head() {
-        // Send the headers of a `GET`, without a length.
+        // Send the same headers as for `GET`, without a content length.
         let mut response = head.streaming(stream::empty::<Result<Bytes, Infallible>>());
         call.end_by_closing(&mut response);
         return Ok(response);
@@ -149,16 +149,17 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     Ok(response)
 }
 
-/// Returns when no log of this cluster has reached an index that is ahead of this node. Then the
-/// client invented the index, or got it before the nodes were restored from a copy. Otherwise this
-/// function never returns.
+/// Completes only if the cluster's log turns out not to have reached `index`, which is ahead of
+/// this node. That means the client either made up the index or received it before the nodes were
+/// restored from a copy. In all other cases, the future stays pending.
 async fn wait_until_index_is_disproved(cluster: Cluster, index: LogIndex) {
     if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
         std::future::pending().await
     }
 }
 
-/// A response in progress: its events, and the check of the client's position while it runs.
+/// The body of an open stream: its events, plus the check of the client's position if that is still
+/// running.
 struct StreamBody {
     events: Stream,
     waker: StreamWaker,
@@ -166,8 +167,8 @@ struct StreamBody {
 }
 
 impl StreamBody {
-    /// The next part of the body. The body ends when the hub ends the stream. Dropping the body
-    /// unsubscribes.
+    /// Polls for the next chunk. The body ends when the hub closes the stream, and dropping the
+    /// body unsubscribes from the hub.
     fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let is_over = |check: &mut LocalBoxFuture<'_, ()>| check.poll_unpin(task).is_ready();
         if self.invented.take_if(is_over).is_some() {
@@ -190,8 +191,8 @@ pub(crate) struct AckResponse {
     nonce: Option<String>,
 }
 
-/// `POST /v1/revocations/ack`: a verifier reports what it has applied. The response can renew its
-/// lease.
+/// `POST /v1/revocations/ack`. A verifier reports how far it has applied the feed, and the response
+/// can renew its lease.
 pub(crate) async fn ack(mut call: Call) -> HandlerResult {
     let ack = AckRequest::read(call.body().await?)?;
     let acked = call
@@ -239,7 +240,7 @@ impl AckRequest {
     }
 }
 
-/// Whether the caller knows revocations that end only the older JWTs of a session.
+/// Whether the caller supports `change` revocations, which invalidate only a session's older JWTs.
 fn knows_changes(headers: &HeaderMap) -> Result<bool, Problem> {
     let scopes = one_header(headers, &SCOPES)?.unwrap_or_default();
     Ok(scopes.split(',').any(|scope| scope.trim() == "change"))
@@ -264,7 +265,8 @@ fn nonce(text: Option<&str>) -> Result<Option<String>, Problem> {
     }
 }
 
-/// What a verifier does while it is stale; `None` for a subscriber that does not acknowledge.
+/// Parses how the verifier behaves while it is stale. Returns `None` for a subscriber that does not
+/// send acknowledgments.
 fn verifier(query: &Query) -> Result<Option<StaleMode>, Problem> {
     let accept_seconds = query.number("accept_seconds", 1..=ACCEPT_SECONDS_MAX)?;
     let mode = match (query.get("stale"), accept_seconds) {

@@ -1,4 +1,5 @@
-//! `actor`: a staff member starts a session as a user, to see what the user sees.
+//! Impersonation (`actor`), in which a staff member creates a session as a user to see what the
+//! user sees.
 
 use curfew_model::domain::{Actor, check_reason};
 use curfew_service::error::Problem;

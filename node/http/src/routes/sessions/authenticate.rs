@@ -1,4 +1,7 @@
-//! Authenticates a credential: whether its session is active, and a JWT if so.
+//! Validates a session token or JWT and, if its session is active, returns the session with a JWT.
+//!
+//! Simple requests are served from a response cache when possible. All others are passed to the
+//! session service.
 
 use super::input::{self, AcrName};
 use super::shape::authenticated;
@@ -61,8 +64,8 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     Ok(response)
 }
 
-/// The last response to a credential, if it would be the same now. `name` is the credential's
-/// [name](SessionCredential::name).
+/// Returns the cached response for a credential if it is still valid, this node is fresh, and the
+/// caller can access the session. `name` is the credential's [name](SessionCredential::name).
 fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
     call.shared.must_be_fresh().ok()?;
     let now = call.shared.cluster.now();
@@ -79,7 +82,7 @@ fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
         })
 }
 
-/// The response to a valid credential.
+/// Builds the 200 response for a valid credential.
 fn ok(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(ContentType::json())
@@ -113,7 +116,8 @@ pub struct AuthenticateRequest {
     pub with_data: Option<bool>,
 }
 
-/// Whether the request only asks if the credential is good.
+/// Whether the request is a local validity check with no other options. Only these requests use the
+/// response cache.
 fn is_plain(request: &CheckedAuthenticate) -> bool {
     request.level == ReadConsistency::Local
         && request.extend_ms.is_none()
@@ -128,7 +132,7 @@ fn check_request(body: AuthenticateRequest) -> Result<CheckedAuthenticate, Probl
         required_acr: body.required_acr.map(Acr::from),
     };
     let with_data = body.with_data.unwrap_or(false);
-    // Another node may have stored the data a moment ago.
+    // Prefer a strict read for data, because it may have just been written through another node.
     let default = if with_data {
         ReadConsistency::PreferStrict
     } else {

@@ -1,5 +1,5 @@
-//! Changes a session: merge patches for its attributes and claims (RFC 7396), and a new factor. A
-//! change that applies at once also ends the JWTs from before it.
+//! Updates a session by applying merge patches (RFC 7396) to its attributes and claims, or by
+//! adding a factor. A change that applies immediately also invalidates the session's older JWTs.
 
 use super::input::{self, FactorRequest};
 use super::receipt::ChangeReceipt;
@@ -124,7 +124,8 @@ pub(crate) struct ChangeRequest {
     confirm: ConfirmLevel,
 }
 
-/// Keeps a default out of the schema. Beside a `$ref`, generators take it for a required member.
+/// Keeps a default out of the schema, because client generators treat a `$ref` with a default as a
+/// required field.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

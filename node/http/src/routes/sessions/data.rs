@@ -1,4 +1,4 @@
-//! The data beside a session: bytes of the application, which Curfew does not read.
+//! Session data: opaque bytes that an application stores with a session.
 
 use crate::format::etag;
 use crate::request::body::must_be_plain;

@@ -1,4 +1,4 @@
-//! The data beside a session as a member of a JSON object: in Base64.
+//! Encodes session data as a Base64 string for use in JSON.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -12,12 +12,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The data as a member of a JSON object.
+/// Encodes the data for a JSON field.
 pub(super) fn encoded(data: &Blob) -> String {
     BASE64.encode(&data.0)
 }
 
-/// Reads the data from a member of a JSON object.
+/// Decodes the data from a JSON field.
 ///
 /// # Errors
 /// A field error when it is not Base64, or larger than the policy allows.

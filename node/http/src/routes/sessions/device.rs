@@ -1,4 +1,5 @@
-//! What the attributes of a session say about its device, and how operators see a session.
+//! Derives device information from a session's attributes, and defines the operator's view of a
+//! session.
 
 use super::device_name::{browser, device_name, model, system};
 use super::shape::{RevokedShape, ended_at, revoked, status_name};
@@ -18,7 +19,7 @@ impl Attributes {
         Self(serde_json::from_str(json).unwrap_or_default())
     }
 
-    /// An attribute, if it is a text that is not empty.
+    /// Returns an attribute if it is a non-empty string.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str().filter(|text| !text.is_empty())
     }

@@ -1,5 +1,5 @@
-//! Names a user's device in plain words, such as "Chrome on macOS", by the `User-Agent` of its
-//! browser or app.
+//! Derives a readable device name, such as "Chrome on macOS", from the `User-Agent` of a browser or
+//! app.
 
 /// The most characters of the name that an app gives itself.
 const APP_CHARS_MAX: usize = 40;
@@ -109,7 +109,7 @@ fn app_name(user_agent: &str) -> Option<String> {
             .chars()
             .all(|char| char.is_alphanumeric() || " .-_+&'".contains(char));
     match name {
-        // Libraries of Android, which apps use without a name of their own.
+        // Android libraries whose default user agent does not include the app's name.
         "Dalvik" | "okhttp" => Some(APP.to_owned()),
         _ => is_name.then(|| name.to_owned()),
     }
@@ -240,7 +240,7 @@ mod tests {
         }
     }
 
-    /// Texts that consist of parts of real ones, and of anything else.
+    /// Strings that mix fragments of real user agents with arbitrary text.
     fn user_agent() -> impl Strategy<Value = String> {
         let parts: Vec<&str> = SYSTEMS
             .iter()

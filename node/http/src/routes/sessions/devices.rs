@@ -1,8 +1,8 @@
-//! The devices of a user: a session lists and ends the user's other sessions. The application sends
-//! the session token of the user, and needs no API key.
+//! Device routes, which let a session list and revoke the same user's other sessions. The
+//! application sends the user's session token and does not need an API key.
 //!
-//! A session sees only those that its own application has started. So an API key with
-//! `own_sessions` cannot reach more sessions through these routes.
+//! A session can see only sessions created by its own application, so these routes do not let an
+//! API key with `own_sessions` access any additional sessions.
 
 use super::device::{Attributes, DeviceActor};
 use super::device_name::device_name;

@@ -1,4 +1,4 @@
-//! Revokes sessions, selected by id, credential, user, application or start time.
+//! Revokes sessions, selected by ID, credential, user, application, or creation time.
 
 use super::ended::{EndedSessions, answer, ended};
 use super::input;
@@ -271,7 +271,7 @@ impl CheckedRevoke {
 }
 
 fn checked_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
-    // An empty form field is sent as an empty text.
+    // An empty form field is sent as an empty string.
     let reason = reason.filter(|reason| !reason.is_empty());
     reason
         .as_deref()
@@ -340,8 +340,8 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
     }
 }
 
-/// Refuses an empty name. An unknown name is no error, because there is nothing to revoke. But an
-/// empty name is a mistake of the caller.
+/// Rejects an empty name. An unknown name is not an error, because there is simply nothing to
+/// revoke, but an empty name indicates a bug in the caller.
 fn not_empty(member: &str, text: String) -> Result<String, Problem> {
     if text.is_empty() {
         Err(Problem::field(format!("{member} must not be empty")))

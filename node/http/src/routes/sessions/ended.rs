@@ -1,5 +1,5 @@
-//! The response to a revocation: one JSON object, or events for a caller that watches the
-//! confirmation.
+//! The response to a revocation: either a JSON object or an event stream that reports the progress
+//! of the confirmation.
 
 use super::keep_receipt::{ReceiptDraft, ReceiptSubject};
 use super::store_report::StoreReport;
@@ -159,10 +159,10 @@ pub(super) async fn ended(
     Ok(response)
 }
 
-/// Runs a confirmation, and keeps its receipt.
+/// Runs a confirmation and stores its receipt.
 ///
-/// If an operator closes the connection, the confirmation goes on for the sake of the receipt. If an
-/// application does, the confirmation ends and frees its place.
+/// If an operator disconnects, the confirmation continues so that the receipt is still written. If
+/// an application disconnects, the confirmation is canceled, which frees its slot.
 fn finish(
     call: &Call,
     confirming: Confirming,

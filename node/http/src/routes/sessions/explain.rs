@@ -1,8 +1,8 @@
-//! Explains why a session, or a credential of a session, is accepted or refused. The response names
-//! the rule that decides.
+//! Explains why a session or one of its credentials is accepted or rejected, by reporting the
+//! deciding rule.
 //!
-//! This module decides nothing itself. It describes the status of the session in the state, and the
-//! result of verifying a JWT.
+//! This module makes no decisions itself. It only describes the session's status in the state and
+//! the result of verifying a JWT.
 
 use super::shape::{RevokedShape, revoked, status_name};
 use crate::request::call::{Call, HandlerResult, about};

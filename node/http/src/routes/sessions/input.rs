@@ -1,4 +1,4 @@
-//! Checks what callers put into a session, and its size. An error names the field and the limit.
+//! Validates the contents and size of a session. Errors identify the field and the limit.
 
 use super::actor::ActorRequest;
 use super::data_text;
@@ -16,12 +16,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// How far the time of a factor may be in the future, milliseconds: the clock of the application
-/// that verified it may be ahead.
+/// How far in the future a factor's timestamp may be, in milliseconds. This allows for an
+/// application whose clock is ahead.
 const FACTOR_AHEAD_MAX_MS: u64 = 60_000;
 /// The most audiences of a session.
 const AUDIENCE_MAX: usize = 16;
-/// The longest audience, bytes.
+/// The maximum length of an audience, in bytes.
 const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
 
 /// Checks the values of a new session.

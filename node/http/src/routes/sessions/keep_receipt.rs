@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The most characters of each text about the device.
 const TEXT_CHARS_MAX: usize = 128;
-/// The lengths to which the lists of a receipt are cut, one after the other, until it fits.
+/// The lengths to which a receipt's lists are successively truncated until the receipt fits.
 const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
 /// What the caller of a revocation has selected, and why.
 pub(super) struct ReceiptSubject {

@@ -1,6 +1,6 @@
-//! Sessions over HTTP: start, authenticate, show, list, change, end.
+//! The HTTP routes to create, authenticate, show, list, update, and revoke sessions.
 //!
-//! These modules read requests, call the [`service`](curfew_service), and build responses.
+//! These modules parse requests, call the [`service`](curfew_service), and build responses.
 
 mod actor;
 pub(crate) mod authenticate;

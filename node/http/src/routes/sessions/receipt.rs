@@ -1,4 +1,4 @@
-//! Who has heard of a change that applies at once.
+//! Reports which nodes and verifiers have received a change that applies immediately.
 
 use crate::request::call::Call;
 use crate::request::confirm::{ConfirmLevel, Confirmation};

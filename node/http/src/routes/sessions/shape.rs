@@ -1,4 +1,4 @@
-//! Sessions as the API shows them.
+//! The API representation of sessions.
 
 use super::actor::ActorShape;
 use super::data_text;
@@ -23,7 +23,7 @@ use std::io::Write as _;
 /// The reason in a session that ended to make room for a newer one.
 const EVICTED: &str = "session limit";
 
-/// The capacity that a response without its JWT needs for most sessions, bytes.
+/// The buffer capacity, in bytes, that is enough for most responses, excluding the JWT.
 const BODY_BYTES: usize = 640;
 
 /// A session, and its new credentials if there are any.
@@ -71,7 +71,7 @@ impl<'a> SessionAnswer<'a> {
         }
     }
 
-    /// Adds the data beside the session.
+    /// Adds the session's data.
     pub(super) fn with_data(self, data: &SessionData) -> Self {
         Self {
             data: Some(data_text::encoded(&data.data)),
@@ -126,7 +126,7 @@ impl<'a> SessionAnswer<'a> {
     }
 }
 
-/// A copy of the body of a [`SessionAnswer`], with the member `session_token`.
+/// Returns a copy of a [`SessionAnswer`] body with the `session_token` field added.
 pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
     const NAME: &[u8] = b",\"session_token\":";
     let mut whole = Vec::with_capacity(body.len() + NAME.len() + token.len() + 2);

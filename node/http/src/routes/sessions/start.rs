@@ -1,4 +1,8 @@
-//! Starts a session.
+//! Creates a session when a user logs in.
+//!
+//! `read` parses the request, `act` validates it against the policy and has the session service
+//! commit it, and `answer` returns the session token and the first JWT. `answer` also runs for a
+//! retry with the same `Idempotency-Key`.
 
 use super::input::{StartRequest, check_start};
 use super::shape::{SessionAnswer, with_session_token};
@@ -51,7 +55,8 @@ impl WriteRequest for StartSession {
         let without_token = Bytes::from(answer.body()?);
         let body = with_session_token(&without_token, &token);
         if minted.is_some() && matches!(status, SessionStatus::Active) {
-            // If the session token is presented soon, the response has the same JWT.
+            // Cache the response, so that an `authenticate` request that follows soon afterward
+            // returns the same JWT.
             let credential = SessionCredential::token(&token)?;
             let said = NewResponse {
                 credential: &credential.name(),

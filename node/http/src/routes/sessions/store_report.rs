@@ -1,4 +1,4 @@
-//! What Curfew sees in the stored sessions of an application, and what an operator should do about it.
+//! Reports on an application's stored sessions and suggests fixes for any problems.
 
 use crate::findings::check::{Check, Finding};
 use curfew_model::domain::StoredLifetime;

@@ -1,4 +1,4 @@
-//! Routes for the CA of the cluster: show it, and the steps that replace it.
+//! Routes to show and rotate the cluster's CA.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
@@ -89,7 +89,7 @@ impl ReadRequest for ShowCa {
     }
 }
 
-/// A step of an operator, with a route of its own.
+/// One step of a CA rotation. Each step has a dedicated route.
 pub(crate) trait CaStep: Default {
     /// The change for these CAs, and the name of the CA that it concerns.
     async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem>;
@@ -105,7 +105,8 @@ impl CaStep for AddCa {
             return Err(out_of_order(ring));
         }
         let (cluster, secrets) = (&call.shared.cluster, &call.shared.secrets);
-        // Prefer the first secret: after a theft, a CA that only the new secret has encrypted stays.
+        // Prefer the first secret, because a CA that was only ever encrypted with the new secret
+        // survives the replacement of a compromised one.
         let secret_id = match cluster.holders_that_encrypt().await {
             Ok(_) => secrets.first_id(),
             Err(_) => cluster.view().read().common_secret_id().ok_or_else(no_ca)?,

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::admin::keyring";
 
-/// The longest accepted key id (`kid`), bytes.
+/// The maximum length of a key ID (`kid`), in bytes.
 const KID_MAX_BYTES: usize = 64;
 /// How often a change is tried while other requests change the keyring.
 const TRIES_MAX: usize = 16;

@@ -1,4 +1,4 @@
-//! The routes for the keys of the cluster itself: its CA, its signing keys and its secret.
+//! Routes for the cluster's own key material: its CA, signing keys, and cluster secret.
 
 pub(crate) mod ca;
 pub(crate) mod keyring;

@@ -1,4 +1,5 @@
-//! Moves all that the cluster secret encrypts to another one. Secrets are shown by their ids only.
+//! Re-encrypts everything that the cluster secret protects with a new secret. Responses identify
+//! secrets only by ID.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
@@ -79,7 +80,7 @@ pub(crate) struct KeyRewrap {
 }
 
 impl KeyRewrap {
-    /// The signing keys have a command of their own, which every release reads.
+    /// Signing keys are rewrapped with a dedicated command that every release can read.
     async fn move_signing_keys(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
         for _ in 0..TRIES_MAX {
             let Rewrap {
@@ -112,7 +113,7 @@ impl KeyRewrap {
             .into())
     }
 
-    /// Proposes one entry after the other, until this node finds no more values of this kind.
+    /// Proposes entries sequentially until this node finds no more values of this kind.
     async fn move_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
         let (cluster, mut from) = (&call.shared.cluster, 0);
         while let Some((command, next)) = walk(call, move |ring, read| {
@@ -223,7 +224,8 @@ impl WriteRequest for KeyRewrap {
     }
 }
 
-/// Catches up with a majority, and names the members that encrypt with another secret than this node.
+/// Catches up with a quorum and lists the members that encrypt with a different secret from this
+/// node's.
 async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
     match call.shared.cluster.holders_that_encrypt().await {
         Ok(_) => Ok(None),
@@ -234,8 +236,7 @@ async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
     }
 }
 
-/// Runs a walk over encrypted values on a blocking thread. It holds the lock of the state for one
-/// slice at a time.
+/// Scans the encrypted values on a blocking thread, holding the state lock for one slice at a time.
 async fn walk<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedSlice) -> T + Send + 'static,

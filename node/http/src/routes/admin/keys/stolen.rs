@@ -1,7 +1,7 @@
-//! Ends what a thief can use who has a copy of the data and the cluster secret.
+//! Revokes everything that an attacker could use with a copy of the data and the cluster secret.
 //!
-//! The caller draws the new root API key and sends only its hash, so that no node and no log ever
-//! has the key.
+//! The caller generates the new root API key and sends only its hash, so the key never reaches a
+//! node or a log.
 
 use super::secrets::SecretHolder;
 use crate::request::call::{Call, HandlerResult};
@@ -306,10 +306,12 @@ impl ReplaceSecret {
     }
 }
 
-/// Finds the active sessions whose credentials the thief can decrypt; `None` if there are none. All
-/// members encrypt with the new secret by now, so later writes give none away.
+/// Finds the active sessions whose credentials the attacker can decrypt, or returns `None` if there
+/// are none. By this point all members encrypt with the new secret, so later writes cannot expose
+/// any more sessions.
 ///
-/// The secret that encrypts a value today says nothing: the thief may have a copy from before a rewrap.
+/// It doesn't matter which secret currently encrypts a value, because the attacker's copy may
+/// predate a rewrap.
 async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
     let now = call.shared.cluster.now();
     scan::run(call, move |scan| {
@@ -321,7 +323,8 @@ async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
         let shown: BTreeSet<_> = rewrap::values(read).filter_map(|it| it.session).collect();
         let mut newest = shown.into_iter().rev();
         let listed: Vec<_> = newest.by_ref().take(LISTED_MAX).collect();
-        // Read this after the walk, which misses the writes that are forgotten meanwhile.
+        // Read this after the scan, because the scan misses recorded writes that are discarded
+        // while it runs.
         let forgotten = scan.view.read().shown_tokens_below();
         let rev_below = newest.next().map_or(0, |rev| rev + 1).max(forgotten);
         let mut counts = GivenAwayCounts::default();

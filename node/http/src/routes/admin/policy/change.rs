@@ -1,5 +1,5 @@
-//! A request to change the policy: a preset, and new values for some settings. All other settings
-//! stay as they are.
+//! Parses a policy change, which consists of an optional preset and new values for some settings.
+//! All other settings are left unchanged.
 
 use super::settings::{NamedSettings, schemas};
 use super::values::{LimitName, TypName};
@@ -100,7 +100,7 @@ impl JsonSchema for PolicyRequest {
     }
 }
 
-/// The schemas of the settings that are stored beside the policy.
+/// The schemas of the settings that are stored separately from the policy record.
 pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
     let mut typ = generator.subschema_for::<TypName>().to_value();
     typ["description"] = json!("The `typ` value in the JWT header");
@@ -164,7 +164,7 @@ pub(super) struct PolicyChange {
     pub(super) jwt_typ: Option<JwtTyp>,
     /// The new number of audit entries to keep, if the request names one.
     pub(super) audit_entries_max: Option<u64>,
-    /// For how long to keep them, if the request names that; 0 is no limit.
+    /// The new audit log retention, if the request specifies one. 0 means no limit.
     pub(super) audit_retention_seconds: Option<u64>,
     settings: NamedSettings,
 }

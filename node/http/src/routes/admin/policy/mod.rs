@@ -255,8 +255,8 @@ impl CurrentPolicy {
         changes
     }
 
-    /// The command that makes the change. A change of a single record has a command of its own,
-    /// because members with earlier releases cannot read `SetSettings`.
+    /// The command that applies the change. A change to a single record uses a dedicated command,
+    /// because members that run an earlier release cannot read `SetSettings`.
     fn command(&self, wanted: &Self, next: Option<SigningKeyRecord>) -> Command {
         let expected_version = self.in_force.version;
         let policy = SetPolicy {

@@ -1,5 +1,4 @@
-//! The settings of the policy as a configuration file or a request names them, and as the API shows
-//! them.
+//! Policy settings, as specified in a configuration file or request and as returned by the API.
 
 use super::values::{AlgName, Exchange, LimitName};
 use curfew_model::domain::{
@@ -117,7 +116,7 @@ impl NamedSettings {
         }
     }
 
-    /// A lifetime that is named beside the preset raises the preset's maximum if necessary.
+    /// A lifetime that is specified along with the preset raises the preset's maximum if necessary.
     fn with_lifetimes_of(&self, preset: Preset, present: &Policy) -> Policy {
         let ms = |name| {
             self.number(name)
@@ -146,7 +145,7 @@ fn number(name: &str) -> Option<(&'static str, &'static NumberSetting)> {
 pub(super) struct ShownSettings<'a>(pub(super) &'a Policy);
 
 impl ShownSettings<'_> {
-    /// Writes the settings as members of an object, in the order of the table.
+    /// Writes the settings as the fields of an object, in table order.
     pub(super) fn write_to<M: SerializeMap>(&self, members: &mut M) -> Result<(), M::Error> {
         let policy = self.0;
         let limit_mode = |limit: SessionLimit| LimitName::from(limit.mode);

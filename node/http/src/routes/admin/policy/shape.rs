@@ -1,4 +1,5 @@
-//! The policy as the API shows it, with the names of `[policy]` in the reference configuration.
+//! The API representation of the policy, which uses the names from `[policy]` in the reference
+//! configuration.
 
 use super::change::besides;
 use super::settings::{ShownSettings, schemas};
@@ -123,7 +124,7 @@ pub(super) struct AuditLimits {
     pub(super) retention_seconds: Option<u64>,
 }
 
-/// The settings, with those that are stored beside the policy.
+/// All settings, including those that are stored separately from the policy record.
 pub(crate) struct PolicyShape<'a> {
     policy: &'a Policy,
     issuer: &'a str,

@@ -1,4 +1,4 @@
-//! Shows sessions with their devices: one session, those of a user, or those of an address.
+//! Returns sessions with their devices, selected by session ID, user, or IP address.
 
 pub(crate) mod search;
 
@@ -139,7 +139,7 @@ impl Listing {
         self
     }
 
-    /// Looks at the next sessions of a user. Returns whether to go on.
+    /// Processes the user's next batch of sessions. Returns whether to continue.
     fn add_slice(&mut self, state: &State, user: &str) -> bool {
         let revs = state.newest_revs_of_user(user, !self.wants_active, self.below, SLICE);
         for session in revs.iter().filter_map(|rev| state.session_by_rev(*rev)) {

@@ -1,5 +1,5 @@
-//! Finds users by a part of their id, and addresses. The text may be a credential that an
-//! operator has pasted, so it comes in the body and goes into no log.
+//! Searches for users by partial ID, and for IP addresses. An operator may paste a credential as
+//! the search text, so the text is sent in the body and never logged.
 
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
@@ -119,8 +119,8 @@ fn place_in(id: &str, wanted: &str) -> Option<SearchPlace> {
     })
 }
 
-/// The first user ids that contain a text, case ignored: the text itself, then by their [`SearchPlace`],
-/// then in the order of their lower case.
+/// Returns the first user IDs that contain `text`, ignoring case. An exact match comes first. The
+/// rest are ordered by [`SearchPlace`] and then by their lowercase form.
 fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
     let (mut wanted, mut lower) = (String::new(), String::new());
     write_lower_case(text, &mut wanted);
@@ -149,8 +149,8 @@ fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
     first.into_iter().map(|(.., id)| id).collect()
 }
 
-/// Replaces `lower` by the lower case of a text. A Greek sigma has one form here: the end of a
-/// search text need not be the end of a word.
+/// Overwrites `lower` with the lowercase form of `text`. Both forms of the Greek sigma are
+/// normalized to one, because the end of the search text is not necessarily the end of a word.
 fn write_lower_case(text: &str, lower: &mut String) {
     lower.clear();
     if text.is_ascii() {
