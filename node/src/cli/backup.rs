@@ -124,7 +124,7 @@ fn new_passphrase(
         Ok(Some(first))
     } else {
         Err(CliError::Usage(
-            "the two passphrases differ: nothing was done".to_owned(),
+            "the passphrases do not match: no changes were made".to_owned(),
         ))
     }
 }
@@ -219,11 +219,11 @@ fn check(
         .collect();
     if !unreadable.is_empty() {
         console.note(&format!(
-            "the backup is whole, but a restore that keeps the sessions needs more cluster secrets:\n{}",
+            "the backup is intact, but a restore that keeps the sessions needs more cluster secrets:\n{}",
             unreadable.join("\n")
         ));
     } else if !is_json {
-        console.note("the backup is whole, and all of it can be read");
+        console.note("the backup is intact and fully readable");
     }
     Ok(())
 }

@@ -40,20 +40,20 @@ pub(crate) enum CliError {
     Failed(String),
     /// The server has accepted the request, but its response has another form than expected.
     #[error(
-        "the response of the node cannot be read: {0}; use the curfew program of the node's release"
+        "the node's response cannot be read: {0}; use a curfew binary from the same release as the node"
     )]
     Unreadable(String),
     /// A comparison failed. Its exit code is 2, because 1 means "something differs".
     #[error("{0}")]
     NotCompared(Box<CliError>),
     /// A comparison found a difference; this is not a failure.
-    #[error("something differs")]
+    #[error("differences were found")]
     Differs,
     /// The command has printed a finding that is a failure.
-    #[error("a check has failed")]
+    #[error("a check failed")]
     Unhealthy,
     /// The reader of the output has closed the pipe.
-    #[error("the reader of the output has gone away")]
+    #[error("the output pipe was closed")]
     ReaderGone,
 }
 

@@ -55,7 +55,7 @@ pub(super) fn open_newest(
         }
     }
     Err(CliError::Failed(format!(
-        "{} has no whole backup of the cluster that has last written there: use another copy",
+        "{} has no intact backup of the cluster that wrote there most recently: use another copy",
         path.display()
     )))
 }

@@ -51,7 +51,7 @@ fn recover_clock(
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
         return Err(CliError::Usage(format!(
-            "{} is not a data directory; set another one with --data-dir",
+            "{} is not a data directory; specify one with --data-dir",
             data_dir.display()
         )));
     }
@@ -59,7 +59,7 @@ fn recover_clock(
     if wall_ms < WALL_FLOOR_MS {
         let wall = Moment(wall_ms);
         return Err(CliError::Failed(format!(
-            "the clock of this machine shows {wall}, before this release was built: correct the clock first"
+            "this machine's clock shows {wall}, which is before this release was built: correct the clock first"
         )));
     }
     let wanted = if args.accept {
@@ -69,8 +69,9 @@ fn recover_clock(
     };
     if wanted == ClockRequest::SetBack && !args.yes {
         let what = format!(
-            "This sets the time of the cluster back to the time of this machine's clock, {}.\n\
-             It ends EVERY session and withdraws every signing key, so all users must log in again.",
+            "This sets cluster time back to this machine's clock, {}.\n\
+             It revokes EVERY session and withdraws every signing key, so all users must log in \
+             again.",
             Moment(wall_ms)
         );
         ask::confirm(console, &what)?;
@@ -97,8 +98,9 @@ fn recover_clock(
             }
             None => {
                 console.note(&format!(
-                    "the node has not handled the request yet: it does so when it runs and its cluster has a leader, if that is within an hour. \
-                     Its log then says whether it has refused. To withdraw the request, delete {}",
+                    "the node has not handled the request yet: it will once it is running and its \
+                     cluster has a leader, provided that happens within an hour. Check its log to \
+                     see whether the request was rejected. To withdraw the request, delete {}",
                     data_dir.join(RECOVER_CLOCK_FILE).display()
                 ));
                 return Ok(());
@@ -110,7 +112,7 @@ fn recover_clock(
         .withdraw()
         .map_err(|error| fail("withdrawing the request", error))?;
     Err(CliError::Failed(format!(
-        "the node has not answered {waited}, so the request is withdrawn. If the node has already proposed the change, that can still take effect when a majority returns"
+        "the node has not responded {waited}, so the request is withdrawn. If the node already proposed the change, it can still take effect when the quorum is restored"
     )))
 }
 
@@ -129,15 +131,19 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         for (id, peer) in remains.others.iter().filter(|(_, peer)| is_listening(peer)) {
             has_running_member = true;
             console.note(&format!(
-                "warning: node {id} seems to run at {peer}, so --yes does not count. Do not go on if you have recovered that node already: \
-                 join its cluster instead. Do not go on either if it has applied entry {}: that would undo its revocations",
+                "warning: node {id} appears to be running at {peer}, so --yes is ignored. Do not \
+                 continue if you have already recovered that node: join its cluster instead. Also \
+                 do not continue if it has applied entry {}, because that would undo its \
+                 revocations",
                 dropped.first
             ));
         }
     }
     if has_running_member {
         ask::confirm(console, &question(node, plan)).map_err(|_| {
-            CliError::Refused("nothing was done: stop the other members, or type yes".to_owned())
+            CliError::Refused(
+                "no changes were made: stop the other members, or type yes".to_owned(),
+            )
         })?;
     } else if !args.yes {
         ask::confirm(console, &question(node, plan))?;
@@ -151,7 +157,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     if let Some(dropped) = &remains.dropped {
         tell_of_dropped(console, dropped, &config);
     } else if !args.accept_resurrection {
-        console.note("every session has ended: all users must log in again");
+        console.note("every session has been revoked: all users must log in again");
     }
     warn_of_unreadable(console, &restored.encrypted, &restored.ca);
     tell_of_paused(console, &restored.webhooks);
@@ -159,7 +165,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     let flags = args.serve.of_local_node()?.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(
-        "the old data is in {}; move it away when the new cluster works\n{}\n{}",
+        "the old data is in {}; move it elsewhere once the new cluster is working\n{}\n{}",
         old.display(),
         next_start(&flags),
         how_others_join
@@ -187,26 +193,32 @@ fn question(node: NodeId, plan: RecoveryPlan) -> String {
     if let Some(index) = plan.before {
         let unchecked = match plan.accepts_resurrection {
             true => {
-                "\nThis disk may also lack earlier revocations. Their sessions are then active again."
+                "\nThis disk may also be missing earlier revocations. If so, those sessions become active again."
             }
             false => "",
         };
         return format!(
-            "This makes node {node} the only member of a new cluster, without entry {index} and all later ones. The sessions stay.\n\
-             Do it on ONE node only: each node would become a cluster of its own.\n\
-             Confirm that NO member has applied entry {index}. If one has, acknowledged writes are lost, and revoked sessions\n\
-             are active again. If the entry has failed only since an upgrade, start the earlier release instead.{unchecked}"
+            "This makes node {node} the only member of a new cluster, discarding entry {index} and \
+             all later ones. The sessions stay active.\n\
+             Run this on ONE node only: otherwise, each node becomes a separate cluster.\n\
+             Confirm that NO member has applied entry {index}. If one has, acknowledged writes are \
+             lost, and revoked sessions\n\
+             become active again. If the entry has failed only since an upgrade, start the earlier \
+             release instead.{unchecked}"
         );
     }
     let ends = if plan.accepts_resurrection {
-        "Sessions that only they had revoked are active again."
+        "Sessions whose revocation reached only those members become active again."
     } else {
-        "Revocations may be among them, so EVERY session ends: all users must log in again."
+        "They may include revocations, so EVERY session is revoked: all users must log in again."
     };
     format!(
-        "This makes node {node} the only member of a new cluster. Writes that only the lost members had are lost.\n{ends}\n\
-         If another member has survived, first run this command there and do not confirm it. Then continue on the node\n\
-         whose last entry has the higher term, or the higher number in the same term."
+        "This makes node {node} the only member of a new cluster. Writes that reached only the \
+         lost members are discarded.\n\
+         {ends}\n\
+         If another member survived, first run this command there without confirming. Then \
+         continue on the node\n\
+         whose last entry has the higher term, or the higher index in the same term."
     )
 }
 
@@ -226,18 +238,18 @@ fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: 
     console.note("the sessions stay active");
     if revocations.iter().any(|(index, _)| *index == first) {
         console.note(&format!(
-            "warning: entry {first} is the one that fails, so do not repeat its request; select its sessions in another way: by their user in place of their ids, or the other way round"
+            "warning: entry {first} is the failing entry, so do not repeat its request; select its sessions in a different way: by user instead of by ID, or vice versa"
         ));
     }
     if revocations.iter().any(|(index, _)| *index != first) {
         console.note(&format!(
-            "after the start, repeat the dropped revocations that follow entry {first}"
+            "after starting the node, repeat the dropped revocations that follow entry {first}"
         ));
     }
     let is_on = |task: &&PeriodicTask| !config.disabled_tasks().contains(**task);
     for task in dropped.tasks.iter().filter(is_on) {
         console.note(&format!(
-            "a periodic task may write the entry again: before the start, add \"{}\" to node.disabled_tasks on every node",
+            "a periodic task may write the entry again: before starting, add \"{}\" to node.disabled_tasks on every node",
             task.name()
         ));
     }
@@ -357,8 +369,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (answer, why) in [
             ("", "--yes"),
-            ("\n", "nothing was done"),
-            ("no\n", "nothing was done"),
+            ("\n", "no changes were made"),
+            ("no\n", "no changes were made"),
         ] {
             let (done, said) = run_answered(dir.path(), false, false, WALL, Duration::ZERO, answer);
             assert!(

@@ -65,7 +65,7 @@ fn run_as_owner(
     let header = backup.header().clone();
     if place.is_some() {
         console.note(&clean(&format!(
-            "the newest whole backup is {}, of the cluster {}, made at {}",
+            "the newest intact backup is {}, of the cluster {}, made at {}",
             file.display(),
             header.cluster,
             header.at
@@ -234,7 +234,7 @@ pub(super) fn next_start(flags: &str) -> String {
     }
     if files::caller_of_sudo().is_some() {
         return format!(
-            "next{variable}: `sudo curfew service install --backup PLACE` in this directory, or\n  sudo curfew serve{flags}"
+            "next{variable}: `sudo curfew service install --backup DESTINATION` in this directory, or\n  sudo curfew serve{flags}"
         );
     }
     format!("next{variable}:\n  curfew serve{flags}")

@@ -105,7 +105,7 @@ impl RevocationPrinter {
             };
             wait::sleep_thread(pause);
         }
-        Err(CliError::Usage("--url names no node".to_owned()))
+        Err(CliError::Usage("--url does not specify a node".to_owned()))
     }
 
     /// Reads one stream of one node to its end. Returns whether the node accepted the request, and
@@ -222,7 +222,7 @@ impl RevocationPrinter {
             } else {
                 (
                     "not_fresh",
-                    "the node is not fresh: it may lack recent revocations",
+                    "the node is not fresh: it may be missing recent revocations",
                 )
             };
             self.note(console, code, text);
@@ -379,11 +379,11 @@ impl ExportSources {
             let client = self
                 .clients
                 .get(self.next % self.clients.len().max(1))
-                .ok_or_else(|| CliError::Usage("--url names no node".to_owned()))?;
+                .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))?;
             let error = match client.get(&path) {
                 Ok(answer) => {
                     if failed > 0 {
-                        console.note("a node answers again");
+                        console.note("a node is responding again");
                     }
                     self.has_answered = true;
                     return answer.read();

@@ -173,7 +173,7 @@ fn revoke(
         };
         let number = sessions(&client.post(PATH, &count)?.read()?);
         let question = format!(
-            "This ends {number}: all sessions of all users and visitors that started before {before}."
+            "This revokes {number}: all user and anonymous sessions that were created before {before}."
         );
         ask::confirm(console, &question)?;
     }
@@ -220,7 +220,7 @@ fn revoked_by(revoked: &RevokedShape<'_>) -> String {
 /// For a user without sessions, whose id may have been copied from a table.
 fn note_escape(console: &mut Console<'_>, user_id: &str) {
     if user_id.contains("<U+") {
-        console.note("in Curfew's output, <U+..> stands for one character that cannot be seen, and is not a part of the id: `curfew session show SESSION_ID --json` has the real id");
+        console.note("in Curfew's output, <U+..> represents an invisible character and is not literally part of the ID: `curfew session show SESSION_ID --json` shows the actual ID");
     }
 }
 
@@ -257,11 +257,11 @@ fn show_revoked(
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
     if ended.revoked == 0 && args.which.application.is_some() && args.which.user.is_none() {
-        console.note("check the name of the application: `curfew api-keys list` shows those that have an API key");
+        console.note("check the application name: `curfew api-keys list` shows the applications that have an API key");
     }
     if let Some(user_id) = args.which.user.as_deref().filter(|_| ended.revoked == 0) {
         note_escape(console, user_id);
-        console.note("if the user is logged in, Curfew has another id, or sees none: `curfew session why --token-file FILE` shows that for a session token or a Redis key. Run `curfew doctor` too");
+        console.note("if the user is logged in, Curfew has a different user ID for the session, or none: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
     }
     let number = sessions(ended);
     if args.dry_run {
@@ -283,7 +283,7 @@ fn show_revoked(
     ))?;
     show_applications(console, ended)?;
     if ended.applications.as_ref().is_some_and(|it| !it.is_empty()) {
-        console.note("if the application has \"remember me\" cookies, end those there too: they start a new session");
+        console.note("if the application uses \"remember me\" cookies, revoke them in the application too, because they create a new session");
     }
     confirmed::show(console, ended.confirmed.as_ref())
 }

@@ -334,7 +334,7 @@ fn config_check_starts_nothing() {
     let ran = curfew(&["config", "check", "--data-dir", data_dir.to_str().unwrap()]);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(
-        ran.out.contains("a cluster of its own") && ran.out.contains("127.0.0.1:7400"),
+        ran.out.contains("a single-node cluster") && ran.out.contains("127.0.0.1:7400"),
         "{ran:?}"
     );
     assert!(!data_dir.exists());
@@ -638,7 +638,11 @@ fn escape_in_an_id_without_sessions_is_explained() {
     for (user, is_explained) in [("ad<U+00AD>min", true), ("admin", false)] {
         let (url, _) = server(vec![answer(200, &page)]);
         let ran = KeyFileDir::new().run(&url, &["session", "list", user], "");
-        assert_eq!(ran.err.contains("one character"), is_explained, "{ran:?}");
+        assert_eq!(
+            ran.err.contains("an invisible character"),
+            is_explained,
+            "{ran:?}"
+        );
     }
 }
 
@@ -690,7 +694,7 @@ fn dots_as_an_id_send_no_request() {
     ] {
         for dots in [".", ".."] {
             let ran = KeyFileDir::new().run(&closed, &[command, &[dots]].concat(), "");
-            let said = format!("error: \"{dots}\" is not a valid id\n");
+            let said = format!("error: \"{dots}\" is not a valid ID\n");
             assert_eq!((ran.code, ran.err), (2, said), "{command:?}");
         }
     }
@@ -737,7 +741,7 @@ fn cluster_status_fits_on_a_screen() {
         "2 (follower, fresh, 12 ms)",
         "4710 of 4711",
         "0 of 2 voters",
-        "gives no verdict",
+        "does not report findings",
         "1     leader ",
     ] {
         assert!(ran.out.contains(needle), "{:?} lacks {needle:?}", ran.out);
@@ -921,7 +925,7 @@ fn removal_asks_at_a_terminal() {
             && ran
                 .err
                 .contains("This removes node 3 from the cluster permanently")
-            && ran.err.contains("nothing was done"),
+            && ran.err.contains("no changes were made"),
         "{ran:?}"
     );
 }
@@ -1156,7 +1160,7 @@ fn printed_policy_can_be_set_again() {
 fn wrong_policy_arguments_send_no_request() {
     let keyed = KeyFileDir::new();
     for (args, input, needle) in [
-        (&["policy", "set"][..], "", "there is no setting to change"),
+        (&["policy", "set"][..], "", "no settings to change"),
         (
             &["policy", "set", "jwt_ttl_seconds"],
             "",
@@ -1299,7 +1303,8 @@ fn key_reaches_standard_error_if_output_fails() {
         assert_eq!(format!("{ended:?}"), format!("{:?}", ExitCode::FAILURE));
         let err = String::from_utf8(err).unwrap();
         assert!(
-            err.lines().any(|line| line == "cfk_the-secret") && err.contains("save it"),
+            err.lines().any(|line| line == "cfk_the-secret")
+                && err.contains("Save the API key above"),
             "{err}"
         );
         played.join().unwrap();
@@ -1565,8 +1570,8 @@ fn revoking_everybody_asks_on_a_terminal() {
     let refused = keyed.run_from(&url, &args, &mut Typed(b"no\n"));
     assert!(
         refused.code == 1
-            && refused.err.contains("ends 12 sessions")
-            && refused.err.contains("nothing was done"),
+            && refused.err.contains("revokes 12 sessions")
+            && refused.err.contains("no changes were made"),
         "{refused:?}"
     );
     assert_eq!(keyed.run_from(&url, &args, &mut Typed(b"yes\n")).code, 0);
@@ -1616,7 +1621,7 @@ fn withdrawing_a_key_asks_on_a_terminal() {
     played.join().unwrap();
     let ran = KeyFileDir::new().run_from(&url, &["keys", "withdraw", "abc"], &mut Typed(b"no\n"));
     assert!(
-        ran.code == 1 && ran.err.contains("nothing was done"),
+        ran.code == 1 && ran.err.contains("no changes were made"),
         "{ran:?}"
     );
 }
@@ -1727,7 +1732,7 @@ fn unreadable_response_fails_except_as_json() {
     assert_eq!((ran.code, ran.out), (0, format!("{later}\n")));
     let ran = keyed.run(&url, CREATE, "");
     assert!(
-        ran.code == 1 && ran.err.contains("may exist without a known secret"),
+        ran.code == 1 && ran.err.contains("may have been created without its secret"),
         "{ran:?}"
     );
 }
@@ -1963,7 +1968,7 @@ fn secret_is_replaced_only_after_a_yes() {
         ran.code == 1
             && ran.out.is_empty()
             && ran.err.contains("4 sessions")
-            && ran.err.contains("nothing was done"),
+            && ran.err.contains("no changes were made"),
         "{ran:?}"
     );
     assert_eq!(played.join().unwrap().len(), 1);

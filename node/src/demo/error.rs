@@ -15,9 +15,9 @@ pub enum DemoError {
     #[error("node {0} did not start: {1}")]
     Node(usize, String),
     /// The nodes refused a request that the demo needs.
-    #[error("the nodes do not answer as expected: {0}")]
+    #[error("the nodes did not respond as expected: {0}")]
     Answer(String),
     /// The settings of a verifier are wrong.
-    #[error("the verifier does not start: {0}")]
+    #[error("the verifier failed to start: {0}")]
     Verifier(String),
 }

@@ -65,7 +65,7 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
     actix_web::rt::System::new().block_on(async {
         let stopped = stop_signal().map_err(|error| DemoError::Io("wait for signals", error))?;
         tokio::pin!(stopped);
-        tell("Three nodes are starting ...");
+        tell("Starting three nodes ...");
         let relays = Relays::bind().await.map_err(|error| DemoError::Io("find free ports", error))?;
         let nodes = Arc::new(DemoNodes::start(relays.ports)?);
         // Threads of the shop may still hold the nodes at the end, so this stops them without
@@ -82,7 +82,7 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
             let [first, second] = devices.map(|device| device.address());
             tell(&format!(
                 "Open the first address in a browser:\n  {first}   (the demo)\n  \
-                 {second}   (the same page, from the second instance of the shop)\nCtrl-C ends the demo."
+                 {second}   (the same page, from the second instance of the shop)\nPress Ctrl-C to stop the demo."
             ));
             story.keep_renewing().await;
         };

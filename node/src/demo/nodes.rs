@@ -86,12 +86,12 @@ impl DemoNodes {
     /// Starts the processes. They form a cluster by themselves.
     pub(super) fn start(relay_ports: [[u16; COUNT]; COUNT]) -> Result<Self, DemoError> {
         let failed = |what| move |error| DemoError::Io(what, error);
-        let folder = Folder::create().map_err(failed("create its folder"))?;
+        let folder = Folder::create().map_err(failed("create its directory"))?;
         let nodes = Self {
             processes: Default::default(),
             ports: free_ports().map_err(failed("find free ports"))?,
             relay_ports,
-            program: std::env::current_exe().map_err(failed("find its own program"))?,
+            program: std::env::current_exe().map_err(failed("find its own binary"))?,
             // Do not load the CAs of the operating system: it may have none.
             client: Client::builder()
                 .no_proxy()

@@ -40,9 +40,9 @@ pub(super) struct Story {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StoryError {
-    #[error("No node could start the session. Try again when two nodes work.")]
+    #[error("No node could create the session. Try again when two nodes are healthy.")]
     Login,
-    #[error("No node has confirmed the logout. Try again when two nodes work.")]
+    #[error("No node confirmed the logout. Try again when two nodes are healthy.")]
     Logout,
 }
 

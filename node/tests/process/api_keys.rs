@@ -44,7 +44,7 @@ fn key_is_shown_if_its_file_fails() {
     assert!(
         rotated.status.code() == Some(1)
             && said.contains("shop.key cannot be written")
-            && said.contains("save it"),
+            && said.contains("Save the API key above"),
         "{said}"
     );
     std::fs::write(folder.path().join("shown.key"), rotated.stdout).expect("written");
@@ -58,7 +58,7 @@ fn key_is_shown_if_its_file_fails() {
     let refused = run(&["rotate", "shop", "--out", "missing/shop.key"]);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        refused.status.code() == Some(2) && said.contains("nothing was done"),
+        refused.status.code() == Some(2) && said.contains("no changes were made"),
         "{said}"
     );
     assert!(

@@ -89,7 +89,7 @@ fn exported_audit_log_is_verified() {
     let checked = shell.run(&verify(&exported));
     assert!(
         checked.status.success()
-            && String::from_utf8_lossy(&checked.stderr).contains("those of the cluster"),
+            && String::from_utf8_lossy(&checked.stderr).contains("match the cluster's audit log"),
         "{checked:?}"
     );
 

@@ -606,7 +606,7 @@ fn theft_ends_the_ca_even_after_a_rewrap() {
     node.run(&["secret", "rewrap"]);
     let said = replace_secret(&home, &mut node, &["--rewrapped"]);
     assert!(
-        said.contains("1 CA,") && said.contains("1. replace the CA file of every client"),
+        said.contains("1 CA,") && said.contains("1. replace every client's CA file"),
         "{said}"
     );
     node.drops(&stolen);

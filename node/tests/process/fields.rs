@@ -63,7 +63,7 @@ fn commands_lead_from_unseen_users_to_a_logout() {
     });
     let [printed, noted] = output_of("applications fields shop --plain account:* --yes");
     assert!(
-        noted.contains("plain values: 1\nOf these, 1 have a user"),
+        noted.contains("non-session keys: 1\nOf these, 1 have a user"),
         "{noted}"
     );
     assert!(printed.contains("1 non-session key"), "{printed}");

@@ -70,8 +70,8 @@ fn sentinels_are_followed_through_failover() {
     let sentinel = site.redis(&monitor, &["--sentinel"]);
     site.fails(&format!("{}/1", sentinel.url()), &[], "redis+sentinel://");
     let (_, _, said) = site.run(&replica.url(), &["--match", "none:*"]);
-    assert!(said.contains("is a replica and may lack"), "{said}");
-    assert!(said.contains("no key of the Redis fits"), "{said}");
+    assert!(said.contains("is a replica and may be missing"), "{said}");
+    assert!(said.contains("no key in Redis matches"), "{said}");
 
     sentinel.must("ACL SETUSER watcher on >hush +@all");
     fs::write(site.dir.path().join("password"), "hush\n").expect("written");
@@ -119,7 +119,7 @@ fn second_run_sees_logouts_and_guards_masses() {
     assert_eq!([&counts["removed"], &counts["not_checked"]], [0, 108]);
 
     redis.must("FLUSHALL");
-    site.fails(&redis.url(), &[], "108 of 108 sessions have vanished");
+    site.fails(&redis.url(), &[], "108 of 108 sessions have disappeared");
     assert_eq!(
         site.import(&redis.url(), &["--vanished", "keep"])["removed"],
         0
@@ -178,7 +178,7 @@ fn second_interrupt_ends_an_import_that_waits() {
     redis.ask("SHUTDOWN NOSAVE");
 
     // The import notes that it tries again, and then the first signal.
-    for note in ["trying again", "ends after this pass"] {
+    for note in ["trying again", "stop after this pass"] {
         import.wait_for_stderr(note);
         import.signal(Signal::INT);
     }
@@ -197,7 +197,7 @@ fn missing_right_is_named() {
         redis.must(&format!(
             "ACL SETUSER reader +scan +get +pttl +type -{command}"
         ));
-        site.fails(&url, &[], &format!("refuses {command}: NOPERM"));
+        site.fails(&url, &[], &format!("rejected {command}: NOPERM"));
     }
     assert_eq!(site.sessions.ask("DBSIZE"), "0");
     redis.must("ACL SETUSER reader +type");

@@ -28,7 +28,7 @@ fn interrupt_with(signal: Signal) {
     let (code, said) = (command.wait().code(), command.stderr());
     assert_eq!(code, Some(1), "{said}");
     assert!(
-        said.contains("not answered yet") && !request.exists(),
+        said.contains("not responded yet") && !request.exists(),
         "{said}"
     );
 }

@@ -185,7 +185,7 @@ fn kept_sessions_are_those_not_given_away() {
         "--yes",
     ];
     let done = node.run(&[&replace[..], &["--out", text(&out)]].concat(), true);
-    let (_, result) = done.split_once("ended at position").expect("the result");
+    let (_, result) = done.split_once("revoked at position").expect("the result");
     for line in [
         " 2 sessions",
         "keys of stored sessions: 1\n",
@@ -221,7 +221,7 @@ fn restore_rewraps_or_names_the_missing_secret() {
     let missing = "session keys: 1 cannot be decrypted without cluster secret ";
     let check = |secrets| with_backup(&home, &["backup", "check"], "none", secrets);
     assert!(check(&[NEW]).contains(missing));
-    assert!(check(&[NEW, OLD]).contains("all of it can be read"));
+    assert!(check(&[NEW, OLD]).contains("intact and fully readable"));
 
     assert!(!restore(&home, "exported", &[NEW, OLD]).contains("warning"));
     with_backup(

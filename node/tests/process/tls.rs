@@ -246,7 +246,7 @@ fn commands_find_the_node_by_its_settings() {
     );
     let (code, said) = run(&["health"], &[("CURFEW__ADMIN__CERTIFICATE_FILE", &ca)]);
     assert!(
-        code == Some(1) && said.contains("its certificate is not the one in the settings"),
+        code == Some(1) && said.contains("does not match the one in the local node's settings"),
         "{said}"
     );
     // A flag comes before the environment, and that before the settings.

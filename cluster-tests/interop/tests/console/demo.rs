@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 /// Notes in `sawFigureFirst` whether the page shows a figure while the confirmation still waits.
 const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
     window.sawFigureFirst = false;
-    new MutationObserver(() => (sawFigureFirst ||= /Refused after.*still waits/s.test(measure.textContent)))
+    new MutationObserver(() => (sawFigureFirst ||= /Rejected after.*still waiting/s.test(measure.textContent)))
         .observe(measure, { childList: true, subtree: true })";
 
 #[test]
@@ -37,18 +37,18 @@ fn demo_tells_its_story_on_one_page() {
     first_click(page);
 
     page.takes_step("Kill the leader");
-    let killed = logs_in_and_out(page, "Dead");
+    let killed = logs_in_and_out(page, "Down");
     page.takes_step(&format!("Start node {killed} again"));
     page.offers("Pull the leader’s cable");
 
     browser.opens_window();
     browser.go(&second);
     page.offers("Pull the leader’s cable");
-    page.shows("#measure", "with one node dead");
+    page.shows("#measure", "with one node down");
     // The link in the header comes first.
     browser.presses("\t\t");
     page.takes_step("Pull the leader’s cable");
-    let cut = logs_in_and_out(page, "Cut off, refuses");
+    let cut = logs_in_and_out(page, "Stale");
     page.is_on_one_screen("with a node that is cut off");
     looks.check(&browser, "the demo with a node that is cut off");
     page.takes_step(&format!("Plug node {cut} in again"));
@@ -105,7 +105,7 @@ fn logs_in_and_out(page: DemoPage<'_>, state: &str) -> u64 {
     assert_eq!(page.0.run("return sawFigureFirst"), true);
     shows_the_measured_figure(page);
     page.shows(&format!("#nodes li:nth-child({gone})"), state);
-    page.shows("#verdict", "2 of 3 nodes work.");
+    page.shows("#verdict", "2 of 3 nodes are healthy.");
     gone
 }
 
@@ -116,7 +116,7 @@ fn two_nodes_fail(page: DemoPage<'_>) {
     }
     page.presses("[aria-label='Kill: node 1']", "Kill");
     page.presses("[aria-label='Pull cable: node 2']", "Pull cable");
-    page.shows("#story", "Two nodes are gone");
+    page.shows("#story", "Two nodes are unavailable");
     both_devices_show(page, "503 stale");
     page.shows("#nodes li:nth-child(3)", "Not ready");
     page.is_on_one_screen("with two nodes gone");
@@ -124,7 +124,7 @@ fn two_nodes_fail(page: DemoPage<'_>) {
     page.presses("#go", "Start node 1 again");
     both_devices_show(page, "200 accepted");
     page.presses("[aria-label='Plug in: node 2']", "Plug in");
-    page.shows("#verdict", "3 of 3 nodes work.");
+    page.shows("#verdict", "3 of 3 nodes are healthy.");
 }
 
 fn programs_are_those_of_the_document(page: DemoPage<'_>) {

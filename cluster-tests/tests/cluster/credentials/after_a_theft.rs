@@ -149,7 +149,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
 
     let (done, said) = replace(&cluster, &folder.path().join("never"));
     assert!(
-        done && said.contains("this was done at")
+        done && said.contains("already completed at")
             && said.contains(&answer["position"].as_str().expect("a position").to_owned()),
         "{said}"
     );

@@ -274,7 +274,7 @@ fn g5_entries_before_the_failing_one_stay() {
         done && said.contains(&listed) && !said.contains(&secret),
         "{said}"
     );
-    let warning = format!("entry {index} is the one that fails, so do not repeat");
+    let warning = format!("entry {index} is the failing entry, so do not repeat");
     assert!(said.contains(&warning), "{said}");
     assert!(said.contains("`curfew cluster admit ID`"), "{said}");
     cluster.start(leader);
@@ -369,7 +369,7 @@ fn g5_uncommitted_log_is_refused() {
     story.must_refuse(leader, index, "yes\n", "is committed");
     let (done, said) = story.recover(leader, index, "yes\n", &["--accept-resurrection"]);
     assert!(
-        done && said.contains("may also lack earlier revocations"),
+        done && said.contains("may also be missing earlier revocations"),
         "{said}"
     );
 }

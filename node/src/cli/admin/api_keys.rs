@@ -35,7 +35,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApiKeysArgs) -> Result<(), Cl
         ApiKeysVerb::Rotate(args) => rotate(console, &target, &args),
         ApiKeysVerb::Revoke { which } => revoke(console, &target, &which),
         ApiKeysVerb::ResetRoot(_) if target.is_named() => Err(CliError::Usage(
-            "reset-root contacts no node: set --data-dir, and leave out the other flags".to_owned(),
+            "reset-root does not contact a node: set --data-dir and omit the other flags"
+                .to_owned(),
         )),
         ApiKeysVerb::ResetRoot(serve) => reset_root(console, &serve),
     }
@@ -61,7 +62,7 @@ fn create(
         expires_at: None,
     };
     let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
-    let lost = "the API key may exist without a known secret: look for it with `curfew api-keys list`, revoke it, and create another one";
+    let lost = "the API key may have been created without its secret being delivered: if `curfew api-keys list` shows it, revoke it and create a new one";
     let answer = client.post(PATH, &body);
     let shown = answer.as_ref().ok().map(NodeAnswer::read::<ApiKeyShown>);
     hand_over(console, place, answer, lost)?;
@@ -70,8 +71,9 @@ fn create(
     });
     if reaches_all && args.application.is_some() && !target.json {
         console.note(
-            "warning: --application names no added application, so this API key reaches the sessions of all applications; \
-             `curfew applications list` has the names",
+            "warning: --application does not match an existing application, so this API key can \
+             access the sessions of all applications; run `curfew applications list` to see the \
+             names",
         );
     }
     Ok(())
@@ -88,7 +90,7 @@ fn rotate(
     let body = RotateKeyRequest {
         overlap_seconds: Some(args.overlap_seconds),
     };
-    let lost = "the API key may have a new secret that nobody knows: if its old secret is refused, rotate the key again";
+    let lost = "the API key may have been rotated without its new secret being delivered: if the old secret is rejected, rotate the key again";
     hand_over(console, place, client.post(&path, &body), lost)
 }
 
@@ -164,7 +166,7 @@ fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
         cursor = keys.next_cursor;
         if cursor.is_none() {
             return Err(CliError::Refused(format!(
-                "no API key has the id or the name {}",
+                "no API key has the ID or name {}",
                 show::clean(which)
             )));
         }
@@ -208,7 +210,7 @@ impl KeyOutput {
         };
         let file = file.map_err(|error| {
             CliError::Usage(format!(
-                "nothing was done: {} cannot be written: {error}",
+                "no changes were made: {} cannot be written: {error}",
                 path.display()
             ))
         })?;
@@ -235,7 +237,8 @@ fn hand_over(
         }
     })?;
     let key = shown.key.as_deref();
-    let key = key.ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
+    let key =
+        key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
     let facts = |place| describe_key(&shown.api_key, place);
     let sent = match place {
         KeyOutput::Json => {
@@ -280,7 +283,7 @@ pub(crate) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Displa
         console.note(key);
     }
     CliError::Failed(format!(
-        "{why}. The API key above is valid, and cannot be shown again: save it"
+        "{why}. Save the API key above: it is valid and cannot be shown again"
     ))
 }
 
@@ -315,7 +318,7 @@ fn reset_root_in(
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
         return Err(CliError::Usage(format!(
-            "{} is not a data directory; set another one with --data-dir",
+            "{} is not a data directory; specify one with --data-dir",
             data_dir.display()
         )));
     }
@@ -351,11 +354,11 @@ fn reset_root_in(
     for _ in 0..looks {
         if !request.is_pending() {
             return console
-                .print("the new root API key is valid now; the old one is not valid any more");
+                .print("the new root API key is valid now, and the old one is no longer accepted");
         }
         wait::sleep_thread(CHECK_INTERVAL);
     }
-    console.note("the new root API key is not valid yet: it becomes valid when the node of this data directory runs and its cluster has a leader");
+    console.note("the new root API key is not valid yet: it takes effect once this node is running and its cluster has a leader");
     Ok(())
 }
 

@@ -81,11 +81,12 @@ fn add(
         .and_then(|answer| Ok((answer.read::<ApplicationShown>()?, answer)));
     let (shown, answer) = read.inspect_err(|error| {
         if error.may_be_done() {
-            console.note("the application may exist: if `curfew applications list` has it, get a new secret with `curfew api-keys rotate`");
+            console.note("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
         }
     })?;
     let key = shown.key.as_deref();
-    let key = key.ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
+    let key =
+        key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
     if target.json {
         return console
             .print(&answer.text)
@@ -97,14 +98,14 @@ fn add(
         lines = lines.replace(key, KEY_PLACEHOLDER);
         console.print(&lines)?;
         format!(
-            "the API key is in {}, and cannot be shown again: put it where the lines have {KEY_PLACEHOLDER}",
+            "the API key is in {} and cannot be shown again: use it in place of {KEY_PLACEHOLDER} in these variables",
             path.display()
         )
     } else {
         console
             .print(&lines)
             .map_err(|error| show_anyway(console, key, &error))?;
-        "give the application these environment variables. Keep them secret: they have its API key, which cannot be shown again".to_owned()
+        "set these environment variables for the application. Keep them secret: they include its API key, which cannot be shown again".to_owned()
     };
     console.note(&about_key);
     for note in notes.into_iter().chain(advice(&shown.application)) {
@@ -124,7 +125,7 @@ fn advice(application: &ApplicationShape) -> Vec<String> {
     }
     if !application.reached_by.is_empty() {
         lines.push(format!(
-            "warning: these API keys keep their rights, and reach the sessions of {name} too: {}",
+            "warning: these API keys keep their permissions and can also access the sessions of {name}: {}",
             word(&application.reached_by)
         ));
     }
@@ -134,7 +135,7 @@ fn advice(application: &ApplicationShape) -> Vec<String> {
         .count();
     if others > 0 {
         lines.push(format!(
-            "warning: further API keys ({others}) can start sessions with this audience; `curfew applications show` names them"
+            "warning: other API keys ({others}) can create sessions with this audience; `curfew applications show` lists them"
         ));
     }
     lines

@@ -138,7 +138,7 @@ fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<
         let deleted = page.deleted.index;
         if deleted > next {
             console.note(&format!(
-                "the cluster has deleted the entries {} to {deleted}, so they are missing here",
+                "the cluster has already deleted entries {} to {deleted}, so they are missing from this export",
                 next + 1
             ));
         }
@@ -155,7 +155,7 @@ fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<
 fn link_of(entry: &Entry) -> Result<AuditLink, CliError> {
     AuditLink::deserialize(entry).map_err(|_| {
         CliError::Refused(
-            "an entry lacks its index, its hash or the hash of the entry before".to_owned(),
+            "an entry is missing its index, its hash, or the hash of the previous entry".to_owned(),
         )
     })
 }
@@ -171,7 +171,7 @@ fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliEr
     if let Some(next) = before.map(|before| before.index.saturating_add(1))
         && index != next
     {
-        let missing = format!("entry {next} is missing: entry {index} stands in its place");
+        let missing = format!("entry {next} is missing: found entry {index} instead");
         return Err(CliError::Refused(missing));
     }
     entry.remove("hash");
@@ -183,7 +183,7 @@ fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliEr
     // An entry whose hash was calculated again is still found by the entry after it.
     match before {
         Some(before) if before.hash != previous => Err(CliError::Refused(format!(
-            "entry {} was altered: entry {index} has another hash of it",
+            "entry {} was altered: entry {index} records a different hash for it",
             before.index
         ))),
         _ => Ok(ChainEnd { index, hash }),
@@ -223,17 +223,17 @@ fn verify_cluster(
     }
     match (last, head) {
         (Some(last), Some(head)) if last.index < head.index => Err(CliError::Refused(format!(
-            "entry {} is missing: the head of the cluster is entry {}",
+            "entry {} is missing: the cluster's latest entry is {}",
             last.index + 1,
             head.index
         ))),
         (Some(last), Some(head)) if last != head => Err(CliError::Refused(format!(
-            "entry {} was altered: the head of the cluster has another hash",
+            "entry {} was altered: the cluster records a different hash for its latest entry",
             last.index
         ))),
         (Some(last), _) => report_intact(console, json, first, &last),
         (None, _) => Err(CliError::Failed(
-            "the cluster sent no page of the audit log".to_owned(),
+            "the cluster did not return any audit log pages".to_owned(),
         )),
     }
 }
@@ -311,7 +311,9 @@ fn read_links(from: impl Read) -> Result<Vec<ChainEnd>, CliError> {
             continue;
         }
         let entry = read_value(text.as_bytes()).map_err(|error| {
-            CliError::Refused(format!("line {line} was altered, it is not JSON: {error}"))
+            CliError::Refused(format!(
+                "line {line} was altered and is not valid JSON: {error}"
+            ))
         })?;
         let entry = object(entry)?;
         let is_first_of_all = link_of(&entry)?.index == 1;
@@ -346,7 +348,7 @@ fn compare(
         {
             if let Some(link) = in_file(real.index) {
                 if link != real {
-                    let why = "the cluster has another hash of it. If the file is of another cluster, check --admin-url";
+                    let why = "the cluster has a different hash for it. If the file is from another cluster, check --admin-url";
                     return Ok(Err(format!("entry {} was altered: {why}", real.index)));
                 }
                 is_compared = true;
@@ -355,7 +357,7 @@ fn compare(
         if end < last.index && entries.last().is_none_or(|newest| newest.index >= end) {
             let beyond = first.index.max(end + 1);
             return Ok(Err(format!(
-                "entry {beyond} is not in the cluster, whose head is entry {end}; check --admin-url"
+                "entry {beyond} is not in the cluster, whose latest entry is {end}; check --admin-url"
             )));
         }
         if entries
@@ -368,7 +370,7 @@ fn compare(
     let only_file =
         "the cluster has already deleted these entries, so only the file itself was checked";
     Ok(Ok(if is_compared {
-        "the entries are those of the cluster"
+        "the entries match the cluster's audit log"
     } else {
         only_file
     }))
@@ -456,7 +458,7 @@ mod tests {
         lines[2] = canonical(&forged);
         assert_eq!(
             read(&lines).unwrap_err(),
-            "entry 3 was altered: entry 4 has another hash of it"
+            "entry 3 was altered: entry 4 records a different hash for it"
         );
         assert_eq!(
             read(&exported(1, 5)[1..]),

@@ -32,14 +32,14 @@ pub(crate) fn run(
         CaVerb::Retire { yes } => {
             confirm(
                 yes,
-                "This retires the previous CA: clients that trust only that one cannot connect any more. Most read the file only at their start: copy the new file and restart each application first. It cannot be undone.",
+                "This retires the previous CA, so clients that trust only that CA can no longer connect. Most clients read the CA file only at startup, so copy the new file to each application and restart it first. This cannot be undone.",
             )?;
             step("retire")?
         }
         CaVerb::Reset { yes } => {
             confirm(
                 yes,
-                "This deletes the CA, and the nodes make a new one: no client can connect until it has the new file. It cannot be undone.",
+                "This deletes the CA, and the nodes generate a new one. No client can connect until it has the new CA file. This cannot be undone.",
             )?;
             step("reset")?
         }
@@ -54,7 +54,7 @@ pub(crate) fn run(
     }
     let Some(trusted) = list.cas.iter().find(|ca| ca.trusted) else {
         return Err(CliError::Failed(
-            "the cluster has no CA; it makes one when a node starts with node.tls = true"
+            "the cluster has no CA; it creates one when a node starts with node.tls = true"
                 .to_owned(),
         ));
     };
@@ -87,7 +87,7 @@ fn next_step(list: &CaList) -> Option<&'static str> {
             "next: copy the new file (`curfew ca show --pem`) to each application and restart it, then run `curfew ca activate`",
         ),
         "previous" => Some(
-            "next: when each application has the new file (`curfew ca show --pem`) and was restarted with it, run `curfew ca retire`",
+            "next: once every application has been restarted with the new file (`curfew ca show --pem`), run `curfew ca retire`",
         ),
         _ => None,
     })

@@ -148,7 +148,7 @@ fn status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), Cli
     let mut parts = vec![headline(&status), members(&status)];
     parts.extend(status.stored_sessions.iter().flat_map(report_lines));
     parts.push(match status.findings.as_slice() {
-        [] => "This node has an earlier release, which gives no verdict.".to_owned(),
+        [] => "This node runs an earlier release that does not report findings.".to_owned(),
         found => findings::text(found),
     });
     Ok((parts.join("\n"), status.findings))
@@ -168,7 +168,7 @@ fn headline(status: &ClusterShape) -> String {
             let is_silent =
                 members.any(|it| it.node_id == leader.node_id && it.reachable == Some(false));
             let doubt = if is_silent {
-                ", which does not answer"
+                ", which is not responding"
             } else {
                 ""
             };

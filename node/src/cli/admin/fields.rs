@@ -69,7 +69,7 @@ pub(crate) fn run(
         && shape.proposed.user.is_empty()
     {
         console.print(&format!(
-            "\nNo name looks like that of a user. If one of these fields has the user, run:\n  curfew applications fields {} --user FIELD",
+            "\nNo field name looks like a user ID. If one of these fields identifies the user, run:\n  curfew applications fields {} --user FIELD",
             quoted(&args.name)
         ))?;
     }
@@ -78,12 +78,12 @@ pub(crate) fn run(
     if !changes && is_doubtful && shape.keys.proposed_plain.patterns.is_empty() {
         let name = quoted(&args.name);
         console.print(&format!(
-            "\nIf some of these keys are no sessions, name them with a pattern that matches no session:\n  curfew applications fields {name} --plain 'PREFIX*'\nIf a value is only the id of the user, run:\n  curfew applications fields {name} --user 'PREFIX*=$'"
+            "\nIf some of these keys are not sessions, declare them with a pattern that does not match any session:\n  curfew applications fields {name} --plain 'PREFIX*'\nIf a value consists of only the user ID, run:\n  curfew applications fields {name} --user 'PREFIX*=$'"
         ))?;
     }
     for token in &shape.unlinked_id_tokens {
         console.print(&format!(
-            "\nLogins have an ID token that no provider links. Check that only a login sets it, then run:\n  {}",
+            "\nSome logins contain an ID token that is not linked to an identity provider. Check that only a login sets it, then run:\n  {}",
             clean(&token.command)
         ))?;
     }
@@ -98,13 +98,15 @@ fn confirm_moves(
 ) -> Result<(), CliError> {
     let logins = match (moves.logins_to_plain, args.end_logins) {
         (0, _) => String::new(),
-        (count, true) => format!("\nOf these, {count} have a user. They end, and leave no value."),
+        (count, true) => format!(
+            "\nOf these, {count} have a user. They will be revoked, and their values discarded."
+        ),
         (count, false) => format!(
-            "\nOf these, {count} have a user. No revocation will end them. If they are logins, narrow the patterns, or add --end-logins."
+            "\nOf these, {count} have a user. Revocations will no longer affect them. If they are logins, narrow the patterns or add --end-logins."
         ),
     };
     let text = format!(
-        "Sessions that become plain values: {}{logins}\nPlain values that become sessions, which the policy ends: {}",
+        "Sessions that become non-session keys: {}{logins}\nNon-session keys that become sessions and expire under the policy: {}",
         moves.to_plain, moves.to_sessions
     );
     if !args.yes && moves.logins_to_plain + moves.to_sessions > 0 {
@@ -124,7 +126,7 @@ pub(crate) fn report_lines(report: &StoreReport) -> Vec<String> {
 
 fn settings(shape: &FieldsShape) -> String {
     let user = match (&*shape.user, &*shape.default_user) {
-        ([], []) => "the login of the framework".to_owned(),
+        ([], []) => "the framework's login".to_owned(),
         ([], default) => format!("{} (redis.user_fields)", word(&default)),
         (own, _) => word(&own),
     };
@@ -162,11 +164,11 @@ fn shapes(keys: &KeysShape) -> String {
         ],
     );
     let which = if keys.has_more_shapes {
-        "most frequent shapes"
+        "most common key patterns"
     } else {
-        "shapes"
+        "key patterns"
     };
-    format!("\nThe {which} of their keys:\n{table}")
+    format!("\nThe {which}:\n{table}")
 }
 
 fn names(shape: &FieldsShape) -> String {
@@ -178,7 +180,7 @@ fn names(shape: &FieldsShape) -> String {
         ],
     );
     let which = if shape.has_more_names {
-        "The most frequent fields"
+        "The most common fields"
     } else {
         "The fields"
     };
@@ -210,21 +212,21 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
         let checks = [
             (
                 fields.starts_with(" --user"),
-                "only a login sets the field of the user",
+                "only a login sets the user field",
             ),
-            (!plain.is_empty(), "no session has a plain key"),
-            (new_key, "each login gets a new session id"),
+            (!plain.is_empty(), "no session matches the --plain patterns"),
+            (new_key, "each login gets a new session ID"),
         ];
         let checks: Vec<_> = checks
             .iter()
             .filter_map(|(is_due, it)| is_due.then_some(*it))
             .collect();
         let check = match checks.is_empty() {
-            true => "To name the devices, run".to_owned(),
+            true => "To identify devices, run".to_owned(),
             false => format!("Check that {}, then run", checks.join(", and that ")),
         };
         format!(
-            "\nThis is a guess from the names. {check}:\n  curfew applications fields {}{flags}",
+            "\nThis suggestion is based on the names. {check}:\n  curfew applications fields {}{flags}",
             quoted(application)
         )
     })

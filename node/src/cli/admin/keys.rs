@@ -35,7 +35,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
                 ask::confirm(
                     console,
                     &format!(
-                        "This withdraws key {kid}: every JWT that it signed will be refused. It cannot be undone."
+                        "This withdraws key {kid}, so every JWT that it signed will be rejected. This cannot be undone."
                     ),
                 )?;
             }

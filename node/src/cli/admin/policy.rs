@@ -44,7 +44,7 @@ fn get(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(),
     console.print(&show::text(&show::named_values(rows)))?;
     for wider in shown.lingering {
         console.note(&format!(
-            "larger values of an earlier policy still apply until {}: leeway_seconds {}, max_staleness_ms {} (0: this one does not apply)",
+            "larger values from an earlier policy still apply until {}: leeway_seconds {}, max_staleness_ms {} (0 means not applicable)",
             wider.until.0, wider.leeway_seconds, wider.max_staleness_ms
         ));
     }
@@ -94,7 +94,7 @@ fn set(
     show_changes(console, &shown)?;
     let (version, position) = (shown.version, word(&shown.position));
     console.note(&format!(
-        "the policy has version {version} at position {position}"
+        "the policy is at version {version}, position {position}"
     ));
     Ok(())
 }
@@ -171,7 +171,7 @@ fn body(console: &mut Console<'_>, change: &ChangeArgs) -> Result<Map<String, Va
     }
     if body.is_empty() {
         Err(CliError::Usage(
-            "there is no setting to change: add KEY=VALUE, --preset or --file".to_owned(),
+            "no settings to change: specify KEY=VALUE, --preset, or --file".to_owned(),
         ))
     } else {
         Ok(body)
@@ -194,7 +194,7 @@ fn from_file(console: &mut Console<'_>, file: &Path) -> Result<Map<String, Value
     match members.remove("policy") {
         None => Ok(members),
         Some(Value::Object(policy)) => Ok(policy),
-        Some(_) => Err(wrong("the member policy is not a JSON object")),
+        Some(_) => Err(wrong("the policy field is not a JSON object")),
     }
 }
 
@@ -232,9 +232,9 @@ fn not_json(text: &str, error: &serde_json::Error) -> String {
         .get(error.column().saturating_sub(1)..)
         .and_then(|rest| rest.chars().next())
     {
-        Some('/' | '#') => ": JSON allows no comments, remove them",
+        Some('/' | '#') => ": JSON does not allow comments; remove them",
         Some('\'' | '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}') => {
-            ": put names and texts in plain double quotes"
+            ": put names and strings in plain double quotes"
         }
         _ => "",
     };
@@ -278,7 +278,7 @@ mod tests {
         for (text, needles) in [
             (
                 "{\n // shorter\n \"jwt_ttl_seconds\": 120}",
-                &["line 2", "no comments"][..],
+                &["line 2", "does not allow comments"][..],
             ),
             (
                 "{\n \u{201c}jwt_ttl_seconds\u{201d}: 120}",

@@ -26,7 +26,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
         ProvidersVerb::Add(_) => {
             let ProviderAdded { provider, warnings } = answer.read()?;
             console.print(&show::present(urls(&provider)))?;
-            console.note("enter the logout URL at the provider, as the back-channel logout URL of the client. Then log in, log out on the page of the provider, and run `curfew doctor`");
+            console.note("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
             for warning in warnings {
                 console.note(&format!("warning: {}", clean(&warning)));
             }

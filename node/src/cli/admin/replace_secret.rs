@@ -26,12 +26,12 @@ pub(crate) fn run(
 ) -> Result<(), CliError> {
     if !args.leaked {
         return Err(CliError::Usage(
-            "add --leaked if the old secret has leaked; otherwise use `curfew secret rewrap`, which ends nothing".to_owned(),
+            "add --leaked if the old secret has leaked; otherwise use `curfew secret rewrap`, which does not revoke anything".to_owned(),
         ));
     }
     if target.json && args.out.is_none() {
         return Err(CliError::Usage(
-            "--json needs --out FILE, for the new root API key".to_owned(),
+            "--json requires --out FILE for the new root API key".to_owned(),
         ));
     }
     let client = NodeClient::within(ALL_SESSIONS_TIMEOUT, target.admin()?, target.api_key()?);
@@ -50,13 +50,13 @@ pub(crate) fn run(
     if let Some(at) = seen.replaced_at {
         let (secret, at) = (word(&seen.secret_id), at.0);
         console.note(&format!(
-            "this was done at {at} for cluster secret {secret}; nothing was changed now. After another theft, begin with a new secret"
+            "the replacement was already completed at {at} for cluster secret {secret}; no changes were made. After another compromise, start with a new secret"
         ));
         return show(console, target, &text, &seen);
     }
     if args.keep_sessions && seen.given_away.is_none() {
         return Err(CliError::Failed(
-            "nothing was done: this node runs an earlier release, which would keep sessions that the thief can use; upgrade all nodes, or leave out --keep-sessions".to_owned(),
+            "no changes were made: this node runs an earlier release that would keep sessions an attacker can use; upgrade all nodes, or omit --keep-sessions".to_owned(),
         ));
     }
     let what = what_ends(&seen);
@@ -71,25 +71,26 @@ pub(crate) fn run(
     body.root_key_hash = Some(URL_SAFE_NO_PAD.encode(tokens::hash_key(key.reveal()).0));
     let (done, text) = post(&body).inspect_err(|error| take_back(console, args, error))?;
     if !done.by_this_request {
-        console
-            .note("another call was faster: its root API key is valid, and the one above is not");
+        console.note(
+            "another request completed first: its root API key is valid, and the one above is not",
+        );
     }
     show(console, target, &text, &done)
 }
 
 fn hand_over(console: &mut Console<'_>, args: &ReplaceArgs, key: &Secret) -> Result<(), CliError> {
     let Some(path) = &args.out else {
-        console.note("the new root API key, which is valid when this command is done, and is not shown again:");
+        console.note("the new root API key, which takes effect when this command completes and is not shown again:");
         return console.print(key.reveal());
     };
     keep_secret(path, key).map_err(|error| {
         CliError::Usage(format!(
-            "nothing was done: {}: {error}; choose a new file",
+            "no changes were made: {}: {error}; choose a new file",
             path.display()
         ))
     })?;
     console.note(&format!(
-        "the new root API key is in {}; it is valid when this command is done",
+        "the new root API key is in {}; it takes effect when this command completes",
         path.display()
     ));
     Ok(())
@@ -99,7 +100,7 @@ fn hand_over(console: &mut Console<'_>, args: &ReplaceArgs, key: &Secret) -> Res
 /// not.
 fn take_back(console: &mut Console<'_>, args: &ReplaceArgs, error: &CliError) {
     if error.may_be_done() {
-        return console.note("it may have been done: run this again with the new root API key and, if that is refused, with the old one");
+        return console.note("the replacement may have been applied: run this command again with the new root API key and, if that is rejected, with the old one");
     }
     if let Some(path) = &args.out {
         // If the removal fails, the file has a key that is not valid.
@@ -118,7 +119,7 @@ fn show(
         return console.print(text);
     }
     console.note(&format!(
-        "ended at position {}: {}\n{}{}",
+        "revoked at position {}: {}\n{}{}",
         word(&answer.position),
         list(answer),
         why_not_kept(answer),
@@ -136,13 +137,15 @@ fn what_ends(plan: &SecretReplaced) -> String {
     let ca = if plan.ended.cas == 0 {
         ""
     } else {
-        "Clients that trust a CA which ends cannot connect until they have the new one. To avoid that outage, replace the CA first: `curfew ca add`.\n"
+        "Clients that trust a revoked CA cannot connect until they have the new one. To avoid this outage, replace the CA first: `curfew ca add`.\n"
     };
     format!(
-        "This replaces the leaked cluster secret by {}. It cannot be undone.\n\
-         It ends {}{names}.\n{}{ca}\
-         If sessions end, users must log in again. If secrets of API keys end, applications and verifiers need new ones.\n\
-         `curfew secret replace --help` says when --keep-sessions and --keep-api-keys are safe.",
+        "This replaces the leaked cluster secret with {}. It cannot be undone.\n\
+         It revokes {}{names}.\n\
+         {}{ca}If sessions are revoked, users must log in again. If API key secrets are revoked, \
+         applications and verifiers need new ones.\n\
+         `curfew secret replace --help` explains when --keep-sessions and --keep-api-keys are \
+         safe.",
         word(&plan.secret_id),
         list(plan),
         why_not_kept(plan)
@@ -187,28 +190,28 @@ fn list(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
 fn what_is_left(answer: &SecretReplaced) -> String {
     let mut steps = Vec::new();
     if answer.ended.cas > 0 {
-        steps.push("replace the CA file of every client by `curfew ca show --pem`: the thief can pose as a node to a client that trusts the old CA".to_owned());
+        steps.push("replace every client's CA file with the output of `curfew ca show --pem`: an attacker can impersonate a node to any client that trusts the old CA".to_owned());
     }
     steps.extend(answer.plain_values_kept.map(|kept| format!(
-        "check the plain values: those with a lifetime have ended, and {kept} without one stay. The thief knows these, so replace the secrets in them"
+        "review the non-session keys: those with a TTL were deleted, and {kept} without a TTL remain. The attacker knows their values, so replace any secrets in them"
     )));
     let others = nodes_with_others(&answer.members, &answer.secret_id);
     if !others.is_empty() {
         let others = others.join("; ");
         steps.push(format!(
-            "remove every other cluster secret from the settings of all nodes, and restart them one by one. They still have: {others}"
+            "remove every other cluster secret from the settings of all nodes, and restart them one at a time. They still have: {others}"
         ));
     }
     steps.push("save the new root API key where you keep the old one: CURFEW_ROOT_KEY, cluster.root_key_file, root.key".to_owned());
     if !answer.api_keys.is_empty() {
         steps.push(format!(
-            "give new secrets to these API keys, with `curfew api-keys rotate NAME --out FILE`: {}",
+            "rotate these API keys with `curfew api-keys rotate NAME --out FILE`: {}",
             word(&answer.api_keys)
         ));
     }
     if !answer.webhooks.is_empty() {
         steps.push(format!(
-            "give new secrets to these webhooks, with `curfew webhooks rotate NAME --out FILE`; until then, they send nothing: {}",
+            "rotate the secrets of these webhooks with `curfew webhooks rotate NAME --out FILE`; until then, they send nothing: {}",
             word(&answer.webhooks)
         ));
     }
@@ -219,7 +222,7 @@ fn what_is_left(answer: &SecretReplaced) -> String {
         .zip(steps)
         .map(|(number, step): (usize, String)| format!("{number}. {step}"))
         .collect();
-    format!("what is left to do:\n{}", steps.join("\n"))
+    format!("remaining steps:\n{}", steps.join("\n"))
 }
 
 /// How long a command waits for a node that visits all sessions.
@@ -252,7 +255,7 @@ mod tests {
         let question = what_ends(&answer(&json!([])));
         let ends = "the root API key, 2 signing keys, 1 session, 0 invitations, the secrets of 1 API key (billing)";
         assert!(
-            question.contains(ends) && question.contains("by 02"),
+            question.contains(ends) && question.contains("with 02"),
             "{question}"
         );
     }
@@ -264,7 +267,7 @@ mod tests {
         ));
         assert!(
             steps.contains("They still have: node 1 01\n2. save")
-                && steps.contains("--out FILE`: billing\n4. give")
+                && steps.contains("--out FILE`: billing\n4. rotate")
                 && steps.contains("send nothing: crm\n5. make"),
             "{steps}"
         );

@@ -19,7 +19,7 @@ pub(super) fn run(
     out: &Path,
 ) -> Result<(), CliError> {
     if target.is_named() {
-        let why = "this command reads the files of the node on this machine: of the flags for a node, it takes only --config";
+        let why = "this command reads the local node's files, so the only connection flag that it accepts is --config";
         return Err(CliError::Usage(why.to_owned()));
     }
     let flags = Flags {
@@ -34,7 +34,8 @@ pub(super) fn run(
         .clone()
         .unwrap_or_else(|| data_dir.join(CLUSTER_SECRET_FILE));
     let unreadable = |path: &Path, error: io::Error| {
-        let remedy = "run this in the directory of a node, or with sudo if the node is a service";
+        let remedy =
+            "run this command in a node's directory, or with sudo if the node runs as a service";
         CliError::Usage(format!(
             "{} cannot be read: {error}; {remedy}",
             path.display()
@@ -64,13 +65,13 @@ pub(super) fn run(
             CliError::Failed(format!("{} cannot be deleted: {error}", key_file.display()))
         })?;
         console.print(&format!(
-            "the root API key is moved to {0}; give commands --key-file {0}",
+            "the root API key is moved to {0}; pass --key-file {0} to commands that need it",
             saved_key.display()
         ))?;
     } else {
         console.note("this node has no root API key in its data directory");
     }
-    console.note("keep a copy of the folder off this machine, and not with the backups");
+    console.note("keep a copy of this directory off this machine, separate from the backups");
     Ok(())
 }
 
@@ -93,7 +94,7 @@ fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
         .is_ok_and(|it| place.starts_with(it))
     {
         return Err(CliError::Usage(format!(
-            "{} is in the data directory: choose a folder elsewhere",
+            "{} is inside the data directory: choose a different directory",
             out.display()
         )));
     }
@@ -104,7 +105,7 @@ fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
 fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     if fs::read(path).map_or(path.exists(), |found| found != bytes) {
         return Err(CliError::Usage(format!(
-            "{} exists with another content: choose a new folder",
+            "{} already exists with different contents: choose a new directory",
             path.display()
         )));
     }

@@ -37,13 +37,13 @@ fn make(console: &mut Console<'_>, out: Option<&Path>, as_json: bool) -> Result<
     };
     keep_secret(path, &secret).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => CliError::Usage(format!(
-            "{} already exists, and is not overwritten: choose a new file",
+            "{} already exists and will not be overwritten: choose a new file",
             path.display()
         )),
         _ => CliError::Failed(format!("{} cannot be written: {error}", path.display())),
     })?;
     console.note(&format!(
-        "the cluster secret is in {}; every node of the cluster needs this same secret",
+        "the cluster secret is in {}; every node in the cluster needs the same secret",
         path.display()
     ));
     Ok(())
@@ -112,21 +112,27 @@ fn what_next(done: &Rewrapped) -> String {
     let still = nodes_with_others(&done.members, &done.secret_id);
     if still.is_empty() {
         return format!(
-            "no node has announced another cluster secret than {wrapping}: nothing is left to do"
+            "no node reports a cluster secret other than {wrapping}: nothing is left to do"
         );
     }
     if done.rewrapped.is_empty() {
         return format!(
-            "no signing key was changed: {wrapping}, the first cluster secret of all nodes, encrypts everything.\n\
-             If {wrapping} is the old secret, put the new one first in the settings of all nodes, restart them one by one, and run this again.\n\
-             If it is the new secret, remove the others from the settings of all nodes, and restart them one by one.\n\
+            "no signing key was changed: everything is already encrypted with {wrapping}, the \
+             first cluster secret on every node.\n\
+             If {wrapping} is the old secret, put the new one first in the settings of all nodes, \
+             restart them one at a time, and run this command again.\n\
+             If it is the new secret, remove the others from the settings of all nodes, and \
+             restart them one at a time.\n\
              Nodes that still have other cluster secrets: {}",
             still.join("; ")
         );
     }
     format!(
-        "remove every other cluster secret from the settings of all nodes, and restart them one by one.\n\
-         Older backups are encrypted with the old secret: keep it as long as you keep them. A node with a schedule makes a new backup after its restart; else make one yourself.\n\
+        "remove every other cluster secret from the settings of all nodes, and restart them one at \
+         a time.\n\
+         Older backups are encrypted with the old secret, so keep it for as long as you keep them. \
+         A node with scheduled backups takes a new one after it restarts; otherwise, take one \
+         yourself.\n\
          Nodes that still have other cluster secrets: {}",
         still.join("; ")
     )

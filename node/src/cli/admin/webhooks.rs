@@ -65,18 +65,15 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
             let WebhookTested { node_id, error, .. } = answer.read()?;
             if let Some(error) = error {
                 return Err(CliError::Failed(format!(
-                    "node {node_id} has not delivered the test message: {}",
+                    "node {node_id} failed to deliver the test message: {}",
                     clean(&error)
                 )));
             }
-            (
-                answer,
-                format!("node {node_id} has delivered the test message"),
-            )
+            (answer, format!("node {node_id} delivered the test message"))
         }
         WebhooksVerb::Headers { name, source } => {
             let headers = read_headers(console, &source)?;
-            let text = format!("further headers of {}: {}", clean(&name), headers.len());
+            let text = format!("custom headers for {}: {}", clean(&name), headers.len());
             let request = WebhookHeadersRequest { headers };
             (client.post(&path(&name, "headers"), &request)?, text)
         }
@@ -87,8 +84,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         }
         WebhooksVerb::Skip { name, id } => {
             let text = match id.ends_with("_dropped") {
-                true => "the message is skipped, so the receiver does not learn of the gap",
-                false => "the message is skipped; the receiver gets events.dropped next",
+                true => "the message was skipped, so the receiver will not be notified of the gap",
+                false => "the message was skipped; the receiver gets events.dropped next",
             };
             (
                 client.post(&path(&name, "skip"), &SkipRequest { id })?,
@@ -128,10 +125,10 @@ fn headers_in(
 ) -> Result<BTreeMap<String, String>, &'static str> {
     let basic = basic.map(|it| it.trim_end_matches(['\r', '\n']));
     if basic.is_some_and(|it| !it.contains(':') || it.contains('\n')) {
-        return Err("--basic-file must have the one line USER:PASSWORD");
+        return Err("--basic-file must contain a single line in the form USER:PASSWORD");
     }
     if lines.is_some_and(|it| it.trim().is_empty()) {
-        return Err("--file has no header; to remove all, use --clear");
+        return Err("--file contains no headers; to remove all headers, use --clear");
     }
     let basic = basic.map(|it| format!("Authorization: Basic {}", STANDARD.encode(it)));
     let all = lines
@@ -145,7 +142,7 @@ fn headers_in(
             .ok_or("each line of --file must be NAME: VALUE")?;
         let (name, value) = (name.trim().to_ascii_lowercase(), value.trim().to_owned());
         if headers.insert(name, value).is_some() {
-            return Err("a header is named twice; join its values with a comma");
+            return Err("a header appears twice; join its values with a comma");
         }
     }
     Ok(headers)
@@ -153,7 +150,7 @@ fn headers_in(
 
 fn describe_next(name: &str, NextMessages { messages }: &NextMessages) -> String {
     let Some(first) = messages.first() else {
-        return "no message waits".to_owned();
+        return "no messages are queued".to_owned();
     };
     let all = messages
         .iter()
@@ -171,11 +168,11 @@ fn hand_over(
     place: KeyOutput,
     answer: Result<NodeAnswer, CliError>,
 ) -> Result<(), CliError> {
-    const LOST: &str = "get another one with `curfew webhooks rotate`";
+    const LOST: &str = "generate a new one with `curfew webhooks rotate`";
     let answer = answer.inspect_err(|error| {
         if error.may_be_done() {
             console.note(&format!(
-                "the webhook may have a secret that nobody knows; {LOST}"
+                "the webhook may have a new secret that was not delivered; {LOST}"
             ));
         }
     })?;

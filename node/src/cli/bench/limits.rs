@@ -42,7 +42,7 @@ fn check_limit(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
 pub(super) fn advice(refused: &CliError) -> Option<String> {
     let lifts = |setting: &str| {
         format!(
-            "{setting} of that node sets this limit: raise it, or spread the verifiers over more nodes with --node"
+            "{setting} on that node sets this limit: raise it, or distribute the verifiers across more nodes with --node"
         )
     };
     if refused.is(Kind::TooManyStreams) {

@@ -106,7 +106,8 @@ fn check_measurements(console: &mut Console<'_>, measured: &Measurements) -> Res
     }
     if measured.rounds.is_empty() {
         return Err(CliError::Failed(
-            "nothing was measured: in no round did all verifiers refuse the JWT".to_owned(),
+            "nothing was measured: there was no round in which every verifier rejected the JWT"
+                .to_owned(),
         ));
     }
     Ok(())
@@ -115,7 +116,7 @@ fn check_measurements(console: &mut Console<'_>, measured: &Measurements) -> Res
 fn first(nodes: &[ListenerUrl]) -> Result<&ListenerUrl, CliError> {
     nodes
         .first()
-        .ok_or_else(|| CliError::Usage("--node names no node".to_owned()))
+        .ok_or_else(|| CliError::Usage("--node does not specify a node".to_owned()))
 }
 
 /// Opens a file for writing. Its old content stays until the new content is ready.

@@ -9,9 +9,9 @@ use crate::cli::terminal::show;
 use serde_json::{Value, json};
 
 /// The titles of the measured times.
-const LAST: &str = "acknowledged -> refused by the last verifier";
-const SINCE_SENT: &str = "request sent -> refused by the last verifier";
-const EACH: &str = "acknowledged -> refused by each verifier";
+const LAST: &str = "acknowledged -> rejected by the last verifier";
+const SINCE_SENT: &str = "request sent -> rejected by the last verifier";
+const EACH: &str = "acknowledged -> rejected by each verifier";
 const ACKNOWLEDGEMENT: &str = "request sent -> acknowledged";
 
 /// The data of the report.
@@ -108,8 +108,10 @@ impl RevocationReport<'_> {
             "still accepting {accepted}, stale {stale}, not asked {unasked}; streams lost {lost}\n"
         );
         if !self.is_valid() {
-            text += "NOT VALID: some verifiers were not fresh all the time. The times of the last verifier leave out the revocations\n\
-                     that they missed, which may have been the slowest. Repeat the measurement with fewer --subscribers, more nodes or more processors\n";
+            text += "NOT VALID: some verifiers were stale during part of the run. The times for \
+                     the last verifier exclude the revocations\n\
+                     that they missed, which may have been the slowest. Repeat the measurement \
+                     with fewer --subscribers, more nodes, or more CPUs\n";
         }
         if let Some(load) = self.load.filter(|load| {
             load.failed > 0 || load.done_per_second < load.wanted_per_second * 9 / 10
@@ -155,12 +157,12 @@ impl RevocationReport<'_> {
             },
             Panel {
                 title: EACH,
-                of: "refusals",
+                of: "rejections",
                 delays: &self.measured.each,
             },
         ];
         picture(
-            "How soon is a revoked session refused everywhere?",
+            "How quickly is a revoked session rejected everywhere?",
             &self.heading(),
             &panels,
         )

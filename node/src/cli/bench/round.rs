@@ -112,7 +112,7 @@ impl BenchRound {
 /// A refusal before the revocation was not caused by it.
 fn too_early(verdict: JwtVerdict) -> JwtVerdict {
     if verdict == JwtVerdict::Refuses {
-        JwtVerdict::Otherwise("refused the JWT before the session was revoked".to_owned())
+        JwtVerdict::Otherwise("rejected the JWT before the session was revoked".to_owned())
     } else {
         verdict
     }

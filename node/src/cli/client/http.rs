@@ -274,7 +274,7 @@ impl NodeClient {
     ) -> Result<RequestBuilder, CliError> {
         let route = path.split('?').next().unwrap_or(path);
         if let Some(dots) = route.split('/').find(|part| is_dot_segment(part)) {
-            return Err(CliError::Usage(format!("{dots:?} is not a valid id")));
+            return Err(CliError::Usage(format!("{dots:?} is not a valid ID")));
         }
         let failed = |error: &reqwest::Error| unreachable(&self.server, error);
         let client = self.client.as_ref().map_err(failed)?;
@@ -465,16 +465,16 @@ pub(crate) fn segment(text: &str) -> String {
 fn tls_failure(server: &ListenerUrl, error: &reqwest::Error) -> Option<CliError> {
     let why = match tls_fault(error)? {
         TlsFault::Other(_) if matches!(server.trust, ServerTrust::Only(_)) => format!(
-            "its certificate is not the one in the settings of the node on this machine. A node uses a new file after a few seconds: try again, or \
-             set {} to the address of another node",
+            "its certificate does not match the one in the local node's settings. A node takes a \
+             few seconds to load a new file: try again, or set {} to the address of another node",
             server.flag
         ),
         TlsFault::UnknownCa if server.trust.ca_pem().is_some() => {
             "the CA in --ca-file did not issue its certificate; set --ca-file to the certificate of the CA that did".to_owned()
         }
-        TlsFault::UnknownCa => "this system does not trust the CA of its certificate; set --ca-file to the certificate of that CA".to_owned(),
+        TlsFault::UnknownCa => "this system does not trust the CA that issued its certificate; set --ca-file to that CA's certificate".to_owned(),
         TlsFault::NoSystemCa => {
-            "this system has no CA certificates; install the package ca-certificates, or set --ca-file to the certificate of a CA".to_owned()
+            "this system has no CA certificates; install the ca-certificates package, or set --ca-file to a CA certificate".to_owned()
         }
         other => other.to_string(),
     };

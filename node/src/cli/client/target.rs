@@ -124,7 +124,7 @@ impl Sources<'_> {
         let issuer = Formed::read(&node.data_dir).and_then(|it| it.issuers.into_iter().next());
         issuer.map(Some).ok_or_else(|| {
             CliError::Usage(
-                "the node on this machine has not noted its issuer yet: try again, or set --issuer"
+                "the local node has not recorded its issuer yet: try again, or set --issuer"
                     .to_owned(),
             )
         })
@@ -194,7 +194,7 @@ impl Sources<'_> {
         let address = listener.address;
         if address.port() == 0 {
             return Err(CliError::Usage(format!(
-                "the system has chosen the port, because {section}.listen has port 0: set {flag}"
+                "the port is unknown because {section}.listen uses port 0: set {flag}"
             )));
         }
         // A wrong file is an error, also where the certificate alone decides.
@@ -246,7 +246,7 @@ fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
     }
     if is_starting() && !node.root_key_file.exists() {
         return Err(CliError::Usage(format!(
-            "there is no API key yet, because the node of {} belongs to no cluster: `curfew health` says what it waits for",
+            "there is no API key yet, because the node in {} has not joined a cluster: run `curfew health` to see what it is waiting for",
             node.data_dir.display()
         )));
     }
@@ -288,7 +288,7 @@ impl TargetArgs {
         }
         let name = if needs_admin { "admin" } else { "api" };
         Err(CliError::Usage(format!(
-            "this command uses the {name} listener, and {given} does not name that: set {needed}, or leave out {given} for the node on this machine"
+            "this command uses the {name} listener, which {given} does not specify: set {needed}, or omit {given} to use the local node"
         )))
     }
 
@@ -311,7 +311,7 @@ impl TargetArgs {
         servers
             .into_iter()
             .next()
-            .ok_or_else(|| CliError::Usage("--url names no node".to_owned()))
+            .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))
     }
 
     /// The `admin` listener.
@@ -367,16 +367,17 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
     let [own, _] = files;
     let message = match File::open(&own) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => format!(
-            "this user may not read {}: run the command with sudo, or {remedy}",
+            "the current user cannot read {}: run the command with sudo, or {remedy}",
             own.display()
         ),
         _ if !own.parent().is_some_and(Path::exists) => format!(
-            "there is no API key, and no node has made {} yet: run this in the directory of a node that has started, or {remedy}",
+            "there is no API key, and no node has created {} yet: run this command in the directory of a node that has started, or {remedy}",
             own.display()
         ),
         _ => format!(
-            "there is no API key: {remedy}. This node has no {}: only the first node has it, until `curfew secret save` moves it. \
-             If the root API key is lost, run `curfew api-keys reset-root`",
+            "there is no API key: {remedy}. This node has no {}: the file exists only on the first \
+             node, until `curfew secret save` moves it. If the root API key is lost, run `curfew \
+             api-keys reset-root`",
             own.display()
         ),
     };

@@ -39,7 +39,7 @@ impl ServerTrust {
     pub(crate) fn in_own_ca(file: &Path) -> Result<Self, CliError> {
         if matches!(file.try_exists(), Ok(false)) {
             return Err(CliError::NotSent(format!(
-                "the node has no certificate yet: it writes {} when it is in a cluster that has a leader and a CA. Its log says what it waits for",
+                "the node has no certificate yet: it writes {} once it is in a cluster that has a leader and a CA. Check its log to see what it is waiting for",
                 file.display()
             )));
         }

@@ -130,7 +130,9 @@ impl Variables {
                 _ => value,
             };
             if open.contains(API_KEY_PREFIX) || key == Some(open) {
-                return Err(format!("{name} has an API key where none belongs"));
+                return Err(format!(
+                    "{name} contains an API key, which does not belong there"
+                ));
             }
         }
         Ok(())
@@ -150,7 +152,7 @@ impl Variables {
         };
         let key = api_key_in(&text).key;
         if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(format!("{name} does not have one API key"));
+            return Err(format!("{name} does not contain exactly one API key"));
         }
         Ok(Some(key))
     }
@@ -163,7 +165,7 @@ impl ApplicationEnvironment {
         }
         if let Some(name) = variables.with_return {
             return Err(format!(
-                "The value of {name} ends with a carriage return: its file needs LF line ends, not CRLF"
+                "The value of {name} ends with a carriage return: its file must use LF line endings, not CRLF"
             ));
         }
         variables.must_keep_the_key_apart()?;
@@ -192,11 +194,13 @@ impl ApplicationEnvironment {
         match (&self.key, self.password_if_key()) {
             (None, _) if !self.urls.is_empty() => {
                 mistakes.push(format!(
-                    "{URL} is set, but neither {API_KEY} nor {KEY_FILE}"
+                    "{URL} is set, but neither {API_KEY} nor {KEY_FILE} is"
                 ));
             }
             (Some(key), Some(password)) if *key != password => {
-                mistakes.push(format!("{REDIS_URL} has another API key than {API_KEY}"));
+                mistakes.push(format!(
+                    "{REDIS_URL} contains a different API key from {API_KEY}"
+                ));
             }
             _ => {}
         }

@@ -14,13 +14,13 @@ const KEY_EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
 const DEFAULT_AUDIENCE: &str = "curfew";
 const CANNOT_USE: &str = "An application on this machine cannot use this address.";
 const ADD_APPLICATION: &str =
-    "`curfew applications add NAME` prints the settings of a new application, with its API key.";
+    "Run `curfew applications add NAME` to get the settings and API key for a new application.";
 
 pub(super) fn setting_wrong(what: &WrongSetting) -> Finding {
     let remedy = if what.starts_with(CA_FILE) {
-        "Copy the file of the CA to this path. `curfew ca show --pem` prints it on the machine of a node."
+        "Copy the CA certificate to this path. To print it, run `curfew ca show --pem` on a node."
     } else {
-        "Correct it. `curfew applications show NAME` prints the settings of an application, without its API key."
+        "Correct the setting. `curfew applications show NAME` prints an application's settings, without its API key."
     };
     Check::SettingWrong
         .found(what, "The application cannot connect with these settings.")
@@ -30,8 +30,8 @@ pub(super) fn setting_wrong(what: &WrongSetting) -> Finding {
 pub(super) fn file_marked() -> Finding {
     Check::SettingDoubtful
         .found(
-            "The file has a byte-order mark, or is UTF-16",
-            "Some programs misread it: Node.js 20 loses the first line, or with UTF-16 all lines.",
+            "The file has a byte-order mark or is encoded as UTF-16",
+            "Some programs misread it: Node.js 20 ignores the first line, or every line if the file is UTF-16.",
         )
         .step("Save it as UTF-8 without a byte-order mark.")
 }
@@ -41,7 +41,7 @@ fn settings(application: &ApplicationEnvironment) -> Vec<Finding> {
     if application.has_sentinels_without_key() {
         let finding = Check::SettingDoubtful.found(
             "REDIS_SENTINELS is set, but CURFEW_API_KEY is not",
-            "A Sentinel client that takes its password from there cannot log in.",
+            "A Sentinel client that reads its password from that variable cannot authenticate.",
         );
         found.push(finding.step("Set CURFEW_API_KEY to the API key in REDIS_URL."));
     }
@@ -58,12 +58,12 @@ fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
     });
     is_blocked.then(|| {
         let title = format!(
-            "The Sentinel at {} names {master}, which cannot be reached",
+            "The Sentinel at {} points to {master}, which cannot be reached",
             sentinel.address
         );
         Check::MasterUnreachable
-            .found(title, "A client that asks this Sentinel has no sessions, and does not change to another node.")
-            .step("Open that Redis port for this machine, or take the Sentinel out of REDIS_SENTINELS.")
+            .found(title, "A client that uses this Sentinel cannot access sessions and does not fail over to another node.")
+            .step("Allow this machine to reach that Redis port, or remove the Sentinel from REDIS_SENTINELS.")
     })
 }
 
@@ -75,7 +75,7 @@ fn two_clusters(probes: &[Probe]) -> Option<Finding> {
     let (second, other) = clusters.find(|(_, it)| *it != cluster)?;
     let title = format!("{first} belongs to cluster {cluster}, but {second} to cluster {other}");
     let effect = "A session that is revoked in one cluster stays active in the other.";
-    let step = "Keep one cluster. Stop the nodes of the other, and let them join with empty data directories.";
+    let step = "Keep one cluster. Stop the other cluster's nodes, and rejoin them with empty data directories.";
     Some(Check::ClustersDiffer.found(title, effect).step(step))
 }
 
@@ -99,7 +99,7 @@ pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]
         let asked = probes.iter().filter(|it| it.protocol == Protocol::Http);
         found.push(not_checked(match asked.map(|it| it.fault.is_some()).min() {
             None => "Set CURFEW_URL and CURFEW_API_KEY.",
-            Some(true) => "Mend what is named above, and run this again.",
+            Some(true) => "Fix the problems above, and run this command again.",
             Some(false) => "Set CURFEW_API_KEY. If it is set, the nodes run an earlier release: upgrade them.",
         }));
         return found;
@@ -128,17 +128,17 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
         None => not_checked("Run `curfew cluster status`. This node runs an earlier release."),
         Some(ProbeFault::Unreachable(why) | ProbeFault::NotReady(why)) => Check::NoAddressWorks
             .found(
-                format!("No node answers at {}: {why}", asked.address),
+                format!("No node responds at {}: {why}", asked.address),
                 "Nothing was checked.",
             )
-            .step("On the machine of a node: start the node, or name its settings with --config.")
-            .step("On the machine of an application: set its environment, or use --env-file."),
+            .step("On a node's machine: start the node, or specify its configuration file with --config.")
+            .step("On an application's machine: set the application's environment variables, or use --env-file."),
         Some(ProbeFault::KeyRefused(why)) => Check::KeyRefused
             .found(
-                format!("The node at {} refuses the API key: {why}", asked.address),
+                format!("The node at {} rejects the API key: {why}", asked.address),
                 "Nothing was checked.",
             )
-            .step("Check CURFEW_API_KEY, and the file with the API key."),
+            .step("Check CURFEW_API_KEY and the API key file."),
         Some(_) => address(asked, true),
     };
     vec![found]
@@ -147,19 +147,19 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
 /// `why` says why the command has sent no API key.
 pub(super) fn key_missing(asked: &Probe, why: &str) -> Finding {
     let title = format!(
-        "The node at {} needs an API key, and none was sent",
+        "The node at {} requires an API key, but none was sent",
         asked.address
     );
     Check::KeyRefused
         .found(title, "Nothing was checked.")
-        .step("Run `curfew doctor --key-file FILE`, with the root API key or one that has the scope admin:read.")
+        .step("Run `curfew doctor --key-file FILE` with the root API key or a key that has the admin:read scope.")
         .step(format!("Without that flag, {why}."))
 }
 
 fn not_checked(remedy: &str) -> Finding {
-    let title = "No node has given its findings";
+    let title = "No node returned its findings";
     let effect =
-        "The rights of the API key, the clock, the failover and the cluster are not checked.";
+        "The API key's permissions, the clock, failover, and the cluster were not checked.";
     Check::NotChecked.found(title, effect).step(remedy)
 }
 
@@ -173,17 +173,17 @@ fn addresses(probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
             !each.is_empty() && each.iter().all(|it| it.name == Check::AddressFails.name());
         found.extend(each);
         found.extend(all_fail.then(|| {
-            let title = format!("No node can be used by {}", name(protocol));
+            let title = format!("No node is usable over {}", name(protocol));
             let mut tried = probes.iter().filter(|it| it.protocol == protocol);
             let remedy = if tried.all(is_silent_loopback) {
-                "These are loopback addresses. If the nodes run on another machine, start them with `--advertise ADDRESS --tls`, and take the addresses from `curfew applications show NAME`."
+                "These are loopback addresses. If the nodes run on another machine, start them with `--advertise ADDRESS --tls`, and use the addresses from `curfew applications show NAME`."
             } else {
-                "Repair one of the addresses above."
+                "Fix one of the addresses above."
             };
             Check::NoAddressWorks
                 .found(
                     title,
-                    "An application on this machine has no sessions this way.",
+                    "An application on this machine cannot access sessions over this protocol.",
                 )
                 .step(remedy)
         }));
@@ -207,37 +207,37 @@ fn address(probe: &Probe, is_ca_given: bool) -> Finding {
         Protocol::Redis | Protocol::Sentinel => ("redis://", "rediss://"),
     };
     let Some(fault) = &probe.fault else {
-        return Check::AddressWorks.found(format!("{at} answers"), "");
+        return Check::AddressWorks.found(format!("{at} responds"), "");
     };
     match fault {
         ProbeFault::Unreachable(why) => Check::AddressFails
             .found(format!("{at} cannot be reached: {why}"), FAILS_OVER)
-            .step("Check that the node runs, that it listens at this address, and that no firewall is in between."),
+            .step("Check that the node is running, that it listens on this address, and that no firewall blocks the connection."),
         ProbeFault::NotReady(why) => Check::AddressFails
             .found(format!("{at} is not ready: {why}"), FAILS_OVER)
-            .step("Follow the findings about the cluster. If there are none, run `curfew doctor` on the machine of that node."),
+            .step("Resolve the cluster findings. If there are none, run `curfew doctor` on that node's machine."),
         ProbeFault::NeedsTls => Check::SchemeWrong
-            .found(format!("{at} speaks TLS, but the address says otherwise"), CANNOT_USE)
-            .step(format!("Begin the address with {secure}.")),
+            .found(format!("{at} requires TLS, but the address does not use it"), CANNOT_USE)
+            .step(format!("Change the address to start with {secure}.")),
         ProbeFault::Tls(TlsFault::PlainHttp) => Check::SchemeWrong
-            .found(format!("{at} does not speak TLS"), CANNOT_USE)
-            .step(format!("Begin the address with {plain}, or give the node a certificate.")),
+            .found(format!("{at} does not use TLS"), CANNOT_USE)
+            .step(format!("Change the address to start with {plain}, or configure a certificate on the node.")),
         ProbeFault::Tls(TlsFault::UnknownCa | TlsFault::NoSystemCa) if !is_ca_given => Check::NotChecked
-            .found(format!("{at} has a certificate of an unknown CA"), "This address is not checked.")
+            .found(format!("{at} has a certificate from an unknown CA"), "This address was not checked.")
             .step("Set CURFEW_CA_FILE to the certificate of that CA."),
         ProbeFault::Tls(fault) => certificate(&at, fault),
         ProbeFault::NotCurfew => Check::NotCurfew
-            .found(format!("{at} does not answer like that listener of Curfew"), CANNOT_USE)
-            .step("Check the host and the port. Another program may listen there, such as an earlier Redis."),
+            .found(format!("{at} does not respond like the expected Curfew listener"), CANNOT_USE)
+            .step("Check the host and port. Another program may be listening there, such as your previous Redis server."),
         ProbeFault::AdminListener => Check::NotCurfew
             .found(format!("{at} is the `admin` listener, not `api`"), CANNOT_USE)
-            .step("Put the port of `api` into CURFEW_URL. `curfew applications show NAME` prints it."),
+            .step("Use the `api` listener's port in CURFEW_URL. `curfew applications show NAME` prints it."),
         ProbeFault::OtherMasters(names) => Check::SettingWrong
-            .found(format!("{at} does not list the name of the master in the settings"), "Clients such as redis-py find no node.")
+            .found(format!("{at} does not list the configured master name"), "Clients such as redis-py cannot find a node.")
             .step(format!("Set REDIS_SENTINEL_NAME to one of: {}.", names.join(", "))),
         ProbeFault::KeyRefused(why) => key_refused(&at, why),
         ProbeFault::KeyUnfit(why) => Check::KeyUnfit
-            .found(format!("{at} refuses to read sessions: {why}"), CANNOT_USE)
+            .found(format!("{at} does not allow reading sessions: {why}"), CANNOT_USE)
             .step(ADD_APPLICATION),
     }
 }
@@ -250,8 +250,8 @@ fn key_refused(at: &str, why: &str) -> Finding {
         why.to_owned()
     };
     Check::KeyRefused
-        .found(format!("{at} refuses the API key: {why}"), CANNOT_USE)
-        .step("Check CURFEW_API_KEY, and the password in REDIS_URL. `curfew api-keys list` shows the valid keys.")
+        .found(format!("{at} rejects the API key: {why}"), CANNOT_USE)
+        .step("Check CURFEW_API_KEY and the password in REDIS_URL. `curfew api-keys list` shows the valid keys.")
         .step("For a new key, run `curfew api-keys create NAME --application APPLICATION --scope sessions:read --scope sessions:write --scope sessions:revoke --scope revocations:read`.")
 }
 
@@ -260,27 +260,27 @@ fn certificate(at: &str, fault: &TlsFault) -> Finding {
         TlsFault::OtherName { asked, names } => (
             Check::CertificateNameWrong,
             format!("is for [{}], not for {asked}", names.join(", ")),
-            "Use a name from the certificate in the address, or give the node a certificate with this name.",
+            "Use one of the certificate's names in the address, or install a certificate for this name on the node.",
         ),
         TlsFault::Expired { at } => (
             Check::CertificateExpired,
             format!("expired at {at}"),
-            "Replace the certificate of the node, unless the clock of this machine is wrong.",
+            "Check this machine's clock. If it is correct, replace the node's certificate.",
         ),
         TlsFault::NotYetValid { from } => (
             Check::CertificateNotYetValid,
             format!("is not valid before {from}"),
-            "Check the clock of this machine, and of the one that made the certificate.",
+            "Check the clocks of this machine and of the machine that issued the certificate.",
         ),
         TlsFault::UnknownCa | TlsFault::NoSystemCa => (
             Check::CertificateUntrusted,
             "is from a CA that this machine does not trust".to_owned(),
-            "CURFEW_CA_FILE must name a file with that CA. For the CA of the cluster, copy `ca.pem` from the data directory of a node; it changes when the CA is replaced.",
+            "Set CURFEW_CA_FILE to a file that contains that CA's certificate. For the cluster's CA, copy `ca.pem` from a node's data directory. The file changes when the CA is replaced.",
         ),
         other => (
             Check::CertificateUntrusted,
             format!("cannot be used: {other}"),
-            "Give the node another certificate.",
+            "Install a different certificate on the node.",
         ),
     };
     check
@@ -296,41 +296,43 @@ fn rights(key: &KeyFacts, is_for_redis: bool, now: Moment) -> Vec<Finding> {
     if key.scopes.iter().all(is_admin) || is_for_redis && lacks_sessions {
         let finding = Check::KeyUnfit.found(
             lacks,
-            "The application cannot keep its sessions with this key.",
+            "The application cannot manage its sessions with this key.",
         );
         found.push(finding.step(ADD_APPLICATION));
     } else if !key.lacks.is_empty() {
-        let finding = Check::KeyLacksScope.found(lacks, "Calls that need such a scope fail.");
+        let finding = Check::KeyLacksScope.found(lacks, "Calls that require a missing scope fail.");
         found.push(finding.step(format!(
-            "A service that only verifies JWTs can keep it. {ADD_APPLICATION}"
+            "A service that only verifies JWTs can keep using this key. {ADD_APPLICATION}"
         )));
     }
     if key.scopes.iter().any(is_admin) {
-        let title = format!("The API key {name} has scopes of an operator");
+        let title = format!("The API key {name} has admin scopes");
         let finding = Check::KeyTooWide.found(
             title,
-            "A thief of the application's settings gets them too.",
+            "Anyone who obtains the application's settings gains these scopes too.",
         );
         found.push(finding.step(ADD_APPLICATION));
     }
     let expires_at = key.expires_at.map(|at| at.0);
     if let Some(at) = expires_at.filter(|at| at.ms_since(now) < KEY_EXPIRES_SOON_MS) {
         let title = format!("The API key {name} is valid only until {at}");
-        let finding =
-            Check::KeyExpires.found(title, "From then on, the application has no sessions.");
+        let finding = Check::KeyExpires.found(
+            title,
+            "After that, the application cannot access its sessions.",
+        );
         found.push(finding.step(
-            "If the key was rotated, use its new secret. Else run `curfew api-keys create`.",
+            "If the key was rotated, use its new secret. Otherwise, run `curfew api-keys create`.",
         ));
     }
     or_else_ok(
         found,
         Check::KeyWorks,
-        format!("The API key {name} has the scopes of an application"),
+        format!("The API key {name} has the scopes that an application needs"),
     )
 }
 
 fn jwts(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
-    const REFUSES: &str = "The application refuses every JWT.";
+    const REFUSES: &str = "The application rejects every JWT.";
     let audiences = (
         application.audience.as_deref().or(Some(DEFAULT_AUDIENCE)),
         key.audience.as_deref(),
@@ -352,7 +354,7 @@ fn jwts(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
                 let title =
                     format!("JWTs have the {claim} {real}, but the application expects {expected}");
                 let other_key = (check == Check::AudienceWrong).then(|| {
-                    format!("The API key {} decides the audience. If it is that of another application, use your own. Otherwise:", key.name)
+                    format!("The API key {} determines the audience. If it belongs to another application, use this application's key. Otherwise:", key.name)
                 });
                 let finding = check.found(title, REFUSES);
                 let finding = other_key.into_iter().fold(finding, Finding::step);
@@ -380,18 +382,15 @@ fn clock(timed: &TimedCheckup) -> Finding {
         ms => (ms, "ahead of"),
     };
     if ms <= STEP_MS {
-        return Check::ClockAgrees.found("The clock of this machine agrees with the cluster", "");
+        return Check::ClockAgrees.found("This machine's clock agrees with the cluster", "");
     }
-    let title = format!(
-        "The clock of this machine is {} s {side} the cluster",
-        ms / 1000
-    );
+    let title = format!("This machine's clock is {} s {side} the cluster", ms / 1000);
     Check::ClockDiffers
         .found(
             title,
-            "This machine may misjudge when JWTs, cookies and certificates expire.",
+            "This machine may miscalculate when JWTs, cookies, and certificates expire.",
         )
-        .step("Run NTP on this machine, and on those of the nodes.")
+        .step("Run NTP on this machine and on every node.")
 }
 
 fn failover(
@@ -413,7 +412,7 @@ fn failover(
         it.sentinel.as_ref()
     });
     let found = [urls, sentinels, no_sentinels(application)];
-    let title = "The settings name every node".to_owned();
+    let title = "The settings include every node".to_owned();
     or_else_ok(
         found.into_iter().flatten().collect(),
         Check::FailoverConfigured,
@@ -426,12 +425,12 @@ fn no_sentinels(application: &ApplicationEnvironment) -> Option<Finding> {
         .redis
         .as_ref()
         .filter(|it| it.sentinels.is_empty())?;
-    let effect = "When that node fails, the application has no sessions.";
+    let effect = "If that node fails, the application cannot access its sessions.";
     let finding = Check::NoSentinels.found(
-        "The application has one Redis address, and no Sentinels",
+        "The application has a single Redis URL and no Sentinels",
         effect,
     );
-    Some(finding.step("Set REDIS_SENTINELS to the Sentinels of all nodes, unless a load balancer has this address."))
+    Some(finding.step("Set REDIS_SENTINELS to the Sentinels of all nodes, unless this address belongs to a load balancer."))
 }
 
 /// The nodes that a list of addresses lacks. The list may have other names for them than the cluster.
@@ -467,10 +466,10 @@ fn nodes_missing(
     (!listed.is_empty() && missing.len() > unknown.count()).then(|| {
         let title = match listed {
             [_] => format!("{variable} has only one address"),
-            _ => format!("{variable} lacks nodes of the cluster"),
+            _ => format!("{variable} does not include every node"),
         };
-        let effect = "When the nodes in the list fail, the application has no sessions, although the cluster may work.";
-        let remedy = format!("Add {}, unless a load balancer leads to them.", missing.join(", "));
+        let effect = "If the listed nodes fail, the application cannot access its sessions, even if the cluster is still available.";
+        let remedy = format!("Add {}, unless a load balancer routes to them.", missing.join(", "));
         Check::NodesMissing.found(title, effect).step(remedy)
     })
 }

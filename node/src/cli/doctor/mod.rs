@@ -117,7 +117,7 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         .find(|it| it.name == Check::ServiceMissing.name());
     if let (Some(finding), Some(program)) = (without_service, path_for_sudo()) {
         finding.remedy.push(format!(
-            "sudo has a search path of its own: on this machine, write `sudo {program}`."
+            "sudo uses its own search path, so on this machine, run `sudo {program}`."
         ));
     }
     Ok(without_secrets(found, key.as_slice()))

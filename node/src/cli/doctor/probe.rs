@@ -202,7 +202,7 @@ fn refusal(status: u16, text: &str) -> ProbeFault {
     match status {
         400 if detail.starts_with(SPEAKS_TLS) => ProbeFault::NeedsTls,
         502..=504 if code.is_empty() => {
-            ProbeFault::Unreachable(format!("a proxy answers {status}"))
+            ProbeFault::Unreachable(format!("a proxy responds with {status}"))
         }
         _ if code.is_empty() => ProbeFault::NotCurfew,
         400 | 401 => ProbeFault::KeyRefused(detail),
@@ -293,7 +293,7 @@ impl From<NoResponse> for ProbeFault {
         match why {
             NoResponse::Tls(fault) => Self::Tls(fault),
             NoResponse::TimedOut => {
-                Self::Unreachable(format!("no answer within {} s", TIMEOUT.as_secs()))
+                Self::Unreachable(format!("no response within {} s", TIMEOUT.as_secs()))
             }
             NoResponse::Other(cause) => Self::Unreachable(cause),
         }

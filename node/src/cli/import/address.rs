@@ -39,7 +39,7 @@ impl RedisAddress {
     pub(in crate::cli) fn parse(text: &str) -> Result<Self, CliError> {
         Self::read(text.trim()).map_err(|what| {
             CliError::Usage(format!(
-                "the address of the Redis {what}: write it like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
+                "the Redis address {what}: use a format like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
             ))
         })
     }
@@ -68,9 +68,12 @@ impl RedisAddress {
         let path = url.path().trim_matches('/');
         let (master_name, database) = if has_sentinels {
             let (name, database) = path.split_once('/').unwrap_or((path, ""));
-            (Some(word(name)?.ok_or("names no master")?), database)
+            (
+                Some(word(name)?.ok_or("does not specify a master name")?),
+                database,
+            )
         } else if endpoints.len() > 1 {
-            return Err("has several hosts, but one node of a Redis Cluster is enough");
+            return Err("has several hosts; for a Redis Cluster, specify just one node");
         } else {
             (None, path)
         };
@@ -86,7 +89,7 @@ impl RedisAddress {
                 "" => 0,
                 number => number
                     .parse()
-                    .map_err(|_| "must end with the number of a database")?,
+                    .map_err(|_| "must end with a database number")?,
             },
         })
     }

@@ -179,8 +179,8 @@ fn holders(masters: &[RedisNode]) -> Result<Vec<Rc<SlotHolder>>, String> {
         }
         for (slot, id) in &master.migrating {
             let target = masters.iter().find(|it| it.id == *id);
-            let target =
-                target.ok_or_else(|| format!("slot {slot} moves to no reachable master"))?;
+            let target = target
+                .ok_or_else(|| format!("slot {slot} is migrating to an unreachable master"))?;
             if master.slots.iter().any(|range| range.contains(slot)) {
                 let target = Some(target.endpoint.clone());
                 slots[*slot] = Some(Rc::new(SlotHolder {

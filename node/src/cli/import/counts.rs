@@ -72,7 +72,9 @@ pub(super) fn show_counts(
         too_long,
     ];
     if others.is_empty() && seen.iter().all(|count| **count == 0) {
-        console.note("warning: no key of the Redis fits the pattern; check --match, and the number of the database");
+        console.note(
+            "warning: no key in Redis matches the pattern; check --match and the database number",
+        );
     }
     if is_json {
         let shown = json!({
@@ -85,26 +87,26 @@ pub(super) fn show_counts(
     } else {
         let rows = [
             ("stored", *stored),
-            ("stored already", *unchanged),
-            ("ended here before", *ended_here),
-            ("changed here since", *changed_here),
+            ("already stored", *unchanged),
+            ("already ended in Curfew", *ended_here),
+            ("since changed in Curfew", *changed_here),
             ("user revoked meanwhile", *revoked),
-            ("logged out at the Redis", *removed),
+            ("logged out in Redis", *removed),
             ("not checked for a logout", *not_checked),
-            ("refused", *refused),
-            ("longer than a megabyte", *too_long),
+            ("rejected", *refused),
+            ("larger than one megabyte", *too_long),
         ];
         let rows = rows
             .into_iter()
             .filter(|(what, count)| *count > 0 || *what == "stored");
         let rows = rows.map(|(what, count)| (what, count.to_string()));
-        let others = (!others.is_empty()).then(|| ("no sessions", others.join(", ")));
+        let others = (!others.is_empty()).then(|| ("not sessions", others.join(", ")));
         console.print(&show::text(&show::named_values(rows.chain(others))))?;
     }
     match error {
         None => Ok(()),
         Some(error) => Err(CliError::Refused(format!(
-            "{refused} sessions were refused, the first one because {error}; remove the cause and run the command again"
+            "{refused} sessions were rejected, the first one because {error}; fix the cause and run the command again"
         ))),
     }
 }

@@ -43,7 +43,7 @@ impl Topology {
                 let (epoch, master) = sentinels.master()?;
                 if !servers.with(&master, Redis::role)?.is_master {
                     return Err(CliError::Failed(format!(
-                        "the Sentinels name {master} as the master, but it is a replica; wait for the end of the failover"
+                        "the Sentinels report {master} as the master, but it is a replica; wait for the failover to finish"
                     )));
                 }
                 (master, epoch, None)
@@ -90,7 +90,7 @@ fn replica_warning(redis: &mut Redis, endpoint: &Endpoint) -> Result<Option<Stri
         )));
     }
     Ok(Some(format!(
-        "{endpoint} is a replica and may lack the latest logins and logouts; to have them, import from the \
-         master, {master}"
+        "{endpoint} is a replica and may be missing the latest logins and logouts; to include \
+         them, import from the master, {master}"
     )))
 }

@@ -52,7 +52,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     warn_of_limits(console, &node);
     let mut import = RunningImport::new(store, node.clone(), args.vanished);
     let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
-    let notice = "the import ends after this pass; press Ctrl-C again to end it at once";
+    let notice = "the import will stop after this pass; press Ctrl-C again to stop immediately";
     let interrupts = args
         .follow
         .then(|| super::interrupt::listen(notice, super::interrupt::HangUp::AsUsual))
@@ -69,14 +69,14 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
             break Ok(());
         };
         if !was_refused && let Some(why) = import.refusal() {
-            console.note(&format!("warning: a session was refused, because {why}"));
+            console.note(&format!("warning: a session was rejected because {why}"));
         }
         let now = clock.boot();
         if activity > 0 {
             changed_at = now;
         } else if now.ms_since(changed_at) >= args.quiet_minutes * 60_000 {
             console.note(&format!(
-                "no session has changed at the Redis for {} minutes: the import ends",
+                "no session has changed in Redis for {} minutes: stopping the import",
                 args.quiet_minutes
             ));
             break Ok(());
@@ -84,7 +84,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
         let pause = now.ms_since(began).max(PAUSE_MIN_MS);
         if wait::receive(interrupts, Duration::from_millis(pause)).is_ok() {
             break Err(CliError::Failed(
-                "the import was interrupted; if a server still uses the Redis, run the command again".to_owned(),
+                "the import was interrupted; if any server still uses Redis, run the command again"
+                    .to_owned(),
             ));
         }
     };
@@ -133,9 +134,10 @@ fn password(
 fn warn_of_limits(console: &mut Console<'_>, node: &NodeAccess) {
     if node.origin.is_none() {
         console.note(
-            "warning: a node has an earlier release. The import does not see logouts and revocations between two runs, \
-             may miss the revocation of a user who has no session here yet, and ignores --anew and the number of the \
-             database; upgrade all nodes first to have these",
+            "warning: a node runs an earlier release. The import does not detect logouts and \
+             revocations between two runs, may miss the revocation of a user who has no session in \
+             Curfew yet, and ignores --anew and the database number; upgrade all nodes first to \
+             remove these limitations",
         );
     }
 }

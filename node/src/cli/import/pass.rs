@@ -286,8 +286,9 @@ impl RunningImport {
         self.counts.not_checked = imported.of_other_sources;
         if imported.of_other_sources > 0 {
             console.note(&format!(
-                "warning: {} imported sessions are not checked for a logout: they came from another address, database or \
-                 pattern, or while a node had an earlier release. To check them, repeat the command that imported them",
+                "warning: {} imported sessions are not checked for a logout: they came from a \
+                 different address, database, or pattern, or were imported while a node ran an \
+                 earlier release. To check them, repeat the command that imported them",
                 imported.of_other_sources
             ));
         }
@@ -313,19 +314,19 @@ impl RunningImport {
         };
         if count > most.max(expected / self.store.masters() / 2) {
             let fact =
-                format!("{count} of {expected} sessions have vanished from the Redis at once");
+                format!("{count} of {expected} sessions have disappeared from Redis at once");
             match decision {
                 Some(Vanished::End) => {}
                 Some(Vanished::Keep) => {
-                    console.note(&format!("warning: {fact}; they stay here"));
+                    console.note(&format!("warning: {fact}; they remain active in Curfew"));
                     self.counts.not_checked += count as u64;
                     return Ok(());
                 }
                 None => {
                     return Err(CliError::Failed(format!(
-                        "{fact}, and none of them was ended here. If the Redis has lost its data, run the \
-                         command again with \
-                         --vanished keep. If the users were logged out there, run it with --vanished end"
+                        "{fact}, and none of them was revoked in Curfew. If Redis lost its data, \
+                         run the command again with --vanished keep. If the users were logged out \
+                         in Redis, run it with --vanished end"
                     )));
                 }
             }

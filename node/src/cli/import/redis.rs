@@ -154,13 +154,15 @@ pub(super) fn refusal(endpoint: &Endpoint, command: &str, said: &str) -> CliErro
     let code = said.split(' ').next().unwrap_or_default();
     let advice = match code {
         "NOAUTH" | "WRONGPASS" => {
-            "; check the user, and give the password with --password-file, or that of a Sentinel with \
-             --sentinel-password-file"
+            "; check the username, and provide the password with --password-file, or with \
+             --sentinel-password-file for a Sentinel"
         }
-        "NOPERM" => "; the import needs this right: add it with ACL SETUSER, or use another user",
+        "NOPERM" => {
+            "; the import needs this permission: grant it with ACL SETUSER, or use a different user"
+        }
         _ => "",
     };
-    let text = format!("{endpoint} refuses {command}: {said}{advice}");
+    let text = format!("{endpoint} rejected {command}: {said}{advice}");
     if TEMPORARY.contains(&code) {
         CliError::Failed(text)
     } else {
@@ -176,7 +178,7 @@ pub(in crate::cli) fn without_arguments(error: &str) -> String {
 /// The error for a reply of another form than Redis gives.
 pub(super) fn unexpected(endpoint: &Endpoint, command: &str) -> CliError {
     CliError::Refused(format!(
-        "{endpoint} does not answer {command} like a Redis; check the address"
+        "{endpoint} does not respond to {command} like a Redis server; check the address"
     ))
 }
 
@@ -215,7 +217,7 @@ mod tests {
         let said = "ERR unknown command 'AUTH', with args beginning with: 'hush'";
         assert_eq!(
             refusal(&endpoint, "AUTH", said).to_string(),
-            "old:1 refuses AUTH: ERR unknown command 'AUTH'"
+            "old:1 rejected AUTH: ERR unknown command 'AUTH'"
         );
     }
 }

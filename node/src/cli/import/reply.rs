@@ -53,7 +53,7 @@ fn reply(stream: &mut impl BufRead, depth: u8) -> io::Result<Reply> {
     let wrong = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            "it does not answer like a Redis",
+            "it does not respond like a Redis server",
         )
     };
     let mut line = Vec::new();
@@ -62,7 +62,7 @@ fn reply(stream: &mut impl BufRead, depth: u8) -> io::Result<Reply> {
         .take(LINE_MAX_BYTES)
         .read_until(b'\n', &mut line)?;
     if line.is_empty() {
-        return Err(io::Error::other("it has closed the connection"));
+        return Err(io::Error::other("it closed the connection"));
     }
     let line = line.strip_suffix(b"\r\n").ok_or_else(wrong)?;
     let (kind, rest) = line.split_first().ok_or_else(wrong)?;

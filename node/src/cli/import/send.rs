@@ -177,8 +177,9 @@ impl ImportSender {
             }
             if deadline.has_passed() {
                 return Err(CliError::Failed(
-                    "the cluster does not take more sessions: see `curfew cluster status`, then run the command \
-                     again to continue".to_owned(),
+                    "the cluster is not accepting more sessions: check `curfew cluster status`, \
+                     then run the command again to continue"
+                        .to_owned(),
                 ));
             }
             wait::sleep_thread(PAUSE);
@@ -199,7 +200,7 @@ impl ImportSender {
             let page: ImportedPage = with_retries(|| self.client.get(&path)?.read())?;
             for key in page.keys {
                 let hash = STANDARD.decode(key).ok().and_then(|it| it.try_into().ok());
-                let wrong = || CliError::Unreadable("a key is no SHA-256 hash".to_owned());
+                let wrong = || CliError::Unreadable("a key is not a SHA-256 hash".to_owned());
                 found.tokens.insert(TokenHash(hash.ok_or_else(wrong)?));
             }
             found.of_other_sources += page.of_other_sources;

@@ -31,7 +31,7 @@ impl Sentinels {
         }
         let master = masters.into_iter().max().ok_or_else(|| {
             CliError::Failed(format!(
-                "no Sentinel names the master {:?}: {}",
+                "no Sentinel reports the master {:?}: {}",
                 self.master_name,
                 failures.join("; ")
             ))

@@ -69,7 +69,7 @@ impl Servers {
         };
         if role.as_ref().is_ok_and(|role| role.mode == "sentinel") {
             return Err(CliError::Usage(format!(
-                "{endpoint} is a Sentinel; write the address with the name of the master, like {SENTINEL_EXAMPLE}"
+                "{endpoint} is a Sentinel; include the master name in the address, as in {SENTINEL_EXAMPLE}"
             )));
         }
         logged_in
@@ -84,7 +84,7 @@ impl Servers {
     /// In TLS 1.3, a client learns only with the first reply that its certificate was refused.
     fn with_tls_advice(&self, error: CliError) -> CliError {
         let advice = match self.tls {
-            Some(_) => "if it asks for a client certificate, check --redis-certificate-file",
+            Some(_) => "if it requires a client certificate, check --redis-certificate-file",
             None => "if it uses TLS, begin the address with rediss",
         };
         match error {

@@ -201,7 +201,7 @@ impl ScanProgress {
         self.rounds += 1;
         if self.rounds > ROUNDS_MAX {
             return Err(CliError::Failed(
-                "the slots of the Redis Cluster move faster than they can be read".to_owned(),
+                "the Redis Cluster's slots are migrating faster than they can be read".to_owned(),
             ));
         }
         // The target of a migration is scanned after the owner, so a moving key meets one of the scans.

@@ -111,7 +111,7 @@ fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
     let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
     let builder = with_roots(&trust).map_err(|error| {
         CliError::Usage(format!(
-            "the CAs of this system cannot be used: {error}; set --redis-ca-file"
+            "the system trust store cannot be used: {error}; set --redis-ca-file"
         ))
     })?;
     let (Some(chain), Some(key)) = (&args.redis_certificate_file, &args.redis_private_key_file)
@@ -130,8 +130,8 @@ fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
     )?;
     builder.with_client_auth_cert(chain, key).map_err(|error| {
         CliError::Usage(format!(
-            "the client certificate cannot be used: {error}; it must be of X.509 version 3, and belong to \
-             --redis-private-key-file"
+            "the client certificate cannot be used: {error}; it must be an X.509 version 3 \
+             certificate that matches --redis-private-key-file"
         ))
     })
 }

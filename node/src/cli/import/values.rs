@@ -67,7 +67,7 @@ pub(super) fn read(
         }
     }
     Err(CliError::Failed(
-        "the masters of the Redis Cluster redirect in a circle; see `redis-cli --cluster check`"
+        "the Redis Cluster's masters redirect in a loop; see `redis-cli --cluster check`"
             .to_owned(),
     ))
 }

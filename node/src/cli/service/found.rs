@@ -63,7 +63,7 @@ pub(super) fn find(args: &InstallArgs) -> Result<Option<FoundNode>, CliError> {
         [] => stopped(args, &here, &everywhere).map(Some),
         [process] => from_process(process, args).map(Some),
         _ => Err(CliError::Usage(format!(
-            "several nodes run here, with {}: choose one with --data-dir",
+            "several nodes are running here, with data in {}: choose one with --data-dir",
             places(&running)
         ))),
     }
@@ -139,7 +139,7 @@ fn from_process(process: &NodeProcess, args: &InstallArgs) -> Result<FoundNode, 
     } = process;
     let refuse = |why: &str| {
         Err(CliError::Refused(format!(
-            "the node of {} (process {pid}) {why}",
+            "the node in {} (process {pid}) {why}",
             data_dir.display()
         )))
     };
@@ -148,7 +148,7 @@ fn from_process(process: &NodeProcess, args: &InstallArgs) -> Result<FoundNode, 
         || has("SUPERVISOR_ENABLED", "1")
     {
         return refuse(
-            "has a service manager, which would start it again: disable and stop it there, then repeat this command with its flags",
+            "is run by a service manager that would restart it: disable and stop it there, then run this command again with the node's flags",
         );
     }
     // Root copies the files that the settings name, so the node of just any user must not choose them.
@@ -228,10 +228,10 @@ fn stopped(args: &InstallArgs, here: &Path, running: &str) -> Result<FoundNode, 
     if !moving::has_store(&data_dir) {
         let others = match running {
             "" => String::new(),
-            _ => format!(". Nodes run with {running}"),
+            _ => format!(". Running nodes have their data in {running}"),
         };
         return Err(CliError::Usage(format!(
-            "no node runs in this directory, and {} has no data: run this in the directory of a node, or name its data with --data-dir{others}",
+            "no node runs in this directory, and {} has no data: run this command in a node's directory, or specify the data directory with --data-dir{others}",
             data_dir.display()
         )));
     }
@@ -240,7 +240,7 @@ fn stopped(args: &InstallArgs, here: &Path, running: &str) -> Result<FoundNode, 
         .ok()
         .and_then(system::data_dir_of);
     if of_service.as_ref() != Some(&data_dir) && is_in_use(&data_dir) {
-        let why = "is used by a process that this command cannot take over, such as one in a container: stop that first";
+        let why = "is used by a process that this command cannot take over, such as one in a container: stop that process first";
         return Err(CliError::Refused(format!("{} {why}", data_dir.display())));
     }
     let is_taken = has_system_file || was_interrupted;

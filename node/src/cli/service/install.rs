@@ -33,7 +33,7 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
     // The data of a `curfew join` that has failed would form a cluster of its own.
     if node.pid.is_none() && !node.is_taken && !belongs_to_cluster(&node.data_dir) {
         return Err(CliError::Refused(format!(
-            "the node of {} belongs to no cluster yet: start it by hand, and repeat this command when it is ready",
+            "the node in {} has not joined a cluster yet: start it manually, and run this command again once it is ready",
             node.data_dir.display()
         )));
     }
@@ -58,7 +58,7 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
         .transpose()?
         .flatten();
     if let Some(folder) = folder.filter(|it| device_of(it) == device_of(data_dir)) {
-        let why = "is on the disk of the data, and would be lost with it. Check its name, and mount its volume";
+        let why = "is on the same disk as the data and would be lost with it. Check the path, and mount its volume";
         plan.warnings.push(format!("{} {why}", folder.display()));
     }
     if system::service_user().is_none() {
@@ -101,7 +101,7 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
         .collect();
     let bytes = layout::paths_text(data_dir, &writable).into_bytes();
     let text = format!(
-        "let the service write only to its data{}",
+        "allow the service to write only to its data{}",
         if folder.is_some() {
             " and its backups"
         } else {
@@ -193,7 +193,7 @@ fn plan_move(plan: &mut Plan, from: &Path, owner: OwnerIds) -> Result<(), CliErr
         owner: Owner::Ids(owner),
     };
     let text = format!(
-        "note in {} that no new cluster may form there",
+        "record in {} that a new cluster must not form there",
         note.path.display()
     );
     plan.steps.push(Step::Write(note, Some(text)));
@@ -214,7 +214,7 @@ fn plan_unit(plan: &mut Plan) -> Result<(), CliError> {
     if has_other_unit && !layout::is_marked(UNIT_FILE) {
         return Ok(());
     }
-    let failed = |error| CliError::Failed(format!("this program cannot be read: {error}"));
+    let failed = |error| CliError::Failed(format!("the curfew binary cannot be read: {error}"));
     let own = std::env::current_exe().map_err(failed)?;
     let program = if own == Path::new(PACKAGE_PROGRAM) {
         PACKAGE_PROGRAM
@@ -227,7 +227,7 @@ fn plan_unit(plan: &mut Plan) -> Result<(), CliError> {
         mode: 0o755,
         owner: ROOT,
     };
-    plan.write(copy, Some(format!("copy this program to {program}")));
+    plan.write(copy, Some(format!("copy this binary to {program}")));
     let unit = NewFile {
         path: UNIT_FILE.into(),
         bytes: layout::unit_text(program).into_bytes(),
@@ -254,13 +254,13 @@ fn check_other_node(
     let other = present.filter(|it| *it != node.data_dir && moving::has_store(it));
     match other.or(is_in_the_way.then(|| data_dir.to_owned())) {
         Some(other) if !may_replace => Err(CliError::Refused(format!(
-            "{} has the files of another node: add --replace to let the node of {} take its place. Nothing is deleted",
+            "{} contains another node's files: add --replace to replace it with the node in {}. Nothing is deleted",
             other.display(),
             node.data_dir.display()
         ))),
         _ if is_in_the_way && !moving::is_free(Path::new(REPLACED_DATA_DIR)) => {
             Err(CliError::Refused(format!(
-                "{REPLACED_DATA_DIR} has a node that was replaced before: move it away, or delete it"
+                "{REPLACED_DATA_DIR} contains a previously replaced node: move or delete it"
             )))
         }
         _ => Ok(is_in_the_way),
@@ -294,16 +294,16 @@ fn backup_place(
         .or_else(|_| std::path::absolute(&path))
         .unwrap_or(path);
     let why = if named.to_string_lossy().contains("://") {
-        "is no directory, and no address such as s3://bucket/prefix"
+        "is neither a directory nor an address such as s3://bucket/prefix"
     } else if layout::is_hidden(&path) {
-        "is hidden from the service, like all home directories and temporary ones"
+        "is hidden from the service, like all home and temporary directories"
     } else if path.starts_with(data_dir) || path.starts_with(&node.data_dir) {
         "is in the data directory"
     } else {
         return Ok(Some(path.components().collect()));
     };
     Err(CliError::Usage(format!(
-        "the place of the backups, {}, {why}: name another with --backup",
+        "the backup destination {} {why}: specify a different one with --backup",
         named.display()
     )))
 }
@@ -316,7 +316,7 @@ fn check_backup_folder(folder: &Path, node_owner: OwnerIds) -> Result<Option<u32
     };
     let refuse = |why: String| Err(CliError::Usage(format!("{} {why}", folder.display())));
     let Ok(entries) = fs::read_dir(folder) else {
-        return refuse("is no directory that root can read".to_owned());
+        return refuse("is not a directory that root can read".to_owned());
     };
     let is_ours =
         |name: &str| name.starts_with("curfew") || ["revocations", "lost+found"].contains(&name);
@@ -330,14 +330,14 @@ fn check_backup_folder(folder: &Path, node_owner: OwnerIds) -> Result<Option<u32
         Ok(Some(uid))
     } else if uid != 0 && uid != node_owner.0 {
         refuse(format!(
-            "belongs to the user with the id {uid}. If machines share it, the user {USER} needs that id on each. Or give each node a folder of its own"
+            "belongs to user ID {uid}. If several machines share it, the {USER} user must have that ID on each of them. Alternatively, give each node a separate directory"
         ))
     } else if !entries
         .flatten()
         .all(|it| is_ours(&it.file_name().to_string_lossy()))
     {
         refuse(format!(
-            "has other files: name a folder in it, as in --backup {}",
+            "contains other files: specify a subdirectory, as in --backup {}",
             folder.join("curfew").display()
         ))
     } else {

@@ -28,9 +28,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) fn run(console: &mut Console<'_>, verb: &ServiceVerb) -> Result<(), CliError> {
     if !Path::new("/run/systemd/system").is_dir() {
-        let remedy = "let the service manager of this machine run `curfew serve`, and set node.supervised = true";
+        let remedy = "run `curfew serve` under this machine's service manager, and set node.supervised = true";
         return Err(CliError::Usage(format!(
-            "systemd does not run here: {remedy}"
+            "systemd is not running on this machine: {remedy}"
         )));
     }
     if !is_root() {
@@ -39,7 +39,7 @@ pub(super) fn run(console: &mut Console<'_>, verb: &ServiceVerb) -> Result<(), C
         let words = std::iter::once(program).chain(std::env::args_os().skip(1));
         let words: Vec<_> = words.map(|it| quoted(&it.to_string_lossy())).collect();
         return Err(CliError::Usage(format!(
-            "this command needs root: run `sudo {}`",
+            "this command requires root: run `sudo {}`",
             words.join(" ")
         )));
     }
@@ -81,7 +81,7 @@ fn carry_out(console: &mut Console<'_>, plan: &Plan, args: &PlanArgs) -> Result<
     if !args.yes && console.input.is_interactive() {
         ask::confirm(
             console,
-            "The node is down for some seconds, so the other nodes should be up.",
+            "The node will be down for a few seconds, so make sure that the other nodes are up.",
         )?;
     }
     outlast_the_terminal()
@@ -97,9 +97,9 @@ fn carry_out(console: &mut Console<'_>, plan: &Plan, args: &PlanArgs) -> Result<
         .rev()
         .try_for_each(|step| step.run(console, &mut Vec::new()));
     Err(CliError::Failed(match undone {
-        Ok(()) => format!("{why}\nThe steps are undone, and the data of the node is whole."),
+        Ok(()) => format!("{why}\nThe steps were rolled back, and the node's data is intact."),
         Err(also) => format!(
-            "{why}\nThe steps cannot all be undone: {also}\nThe data of the node is whole. Remove the cause, and repeat this command."
+            "{why}\nNot all steps could be rolled back: {also}\nThe node's data is intact. Fix the cause, and run this command again."
         ),
     }))
 }

@@ -57,7 +57,7 @@ pub(super) fn wait_for_service() -> Result<bool, String> {
                 &["--no-pager", "--output=cat", "--lines=8", "--unit", UNIT],
             );
             return Err(format!(
-                "the service does not start. Its log ends with:\n{}",
+                "the service failed to start. Its log ends with:\n{}",
                 log.unwrap_or_else(|why| why)
             ));
         }

@@ -27,7 +27,7 @@ impl Record {
         };
         read.map(Some).map_err(|error| {
             format!(
-                "{RECORD_FILE} cannot be read: {error}; delete it, and the data stays where it is"
+                "{RECORD_FILE} cannot be read: {error}; if you delete it, the data stays where it is"
             )
         })
     }

@@ -73,7 +73,7 @@ impl SettingsPlanner<'_> {
                 .iter()
                 .filter(|name| self.node.environment.iter().any(|it| it.0 == **name));
             self.plan.warnings.extend(lost.map(|name| {
-                format!("the service does not get the variable {name}; if it needs it, add it with `systemctl edit curfew`")
+                format!("the service will not inherit the variable {name}; if it is needed, add it with `systemctl edit curfew`")
             }));
         }
         if backups.is_some_and(is_s3) {
@@ -124,7 +124,7 @@ impl SettingsPlanner<'_> {
         let kept = old.map(|old| {
             let path = free_name(&old.path, "before");
             let text = format!(
-                "keep the present {} as {}",
+                "keep the current {} as {}",
                 old.path.display(),
                 path.display()
             );
@@ -205,7 +205,7 @@ impl SettingsPlanner<'_> {
             variable(&[name]).map(|value| format!("{} = {value}\n", name.to_lowercase()))
         });
         let text: String = lines.into_iter().flatten().collect();
-        let source = "the credentials of the AWS_ variables".to_owned();
+        let source = "the credentials from the AWS_ variables".to_owned();
         Ok((!text.is_empty()).then(|| {
             (
                 CREDENTIALS,
@@ -222,7 +222,7 @@ fn read(path: &Path) -> Result<(String, Vec<u8>), CliError> {
     match fs::read(path) {
         Ok(bytes) => Ok((source, bytes)),
         Err(error) => Err(CliError::Usage(format!(
-            "the settings name {source}, which cannot be read: {error}"
+            "the settings reference {source}, which cannot be read: {error}"
         ))),
     }
 }

@@ -124,15 +124,15 @@ impl Step {
             Self::Write(_, text) => text.clone()?,
             Self::Remove(path) => format!("delete {}", path.display()),
             Self::Give(path, Owner::Ids((uid, _))) => {
-                format!("give {} to the user with the id {uid}", path.display())
+                format!("change the owner of {} to user ID {uid}", path.display())
             }
             Self::Give(path, _) if !path.exists() && path != Path::new(DATA_DIR) => {
                 format!("create {}", path.display())
             }
-            Self::Give(path, _) => format!("give {} to the user {USER}", path.display()),
+            Self::Give(path, _) => format!("change the owner of {} to {USER}", path.display()),
             Self::StopProcess { pid, .. } => format!("stop the node that runs as process {pid}"),
             Self::Move(from, to) => format!("move {} to {}", from.display(), to.display()),
-            Self::Service("enable") => "let the service start at each boot".to_owned(),
+            Self::Service("enable") => "enable the service to start at boot".to_owned(),
             Self::Service(verb) => format!("{verb} the service"),
             Self::CheckSettings(_) | Self::Reload | Self::WaitForService | Self::Say(_) => {
                 return None;
@@ -190,7 +190,7 @@ impl Step {
             }
             Self::WaitForService if ready::wait_for_service()? => {}
             Self::WaitForService => console.note(
-                "warning: the node runs, but is not ready yet; `sudo curfew health` says why",
+                "warning: the node is running but is not ready yet; run `sudo curfew health` to see why",
             ),
             Self::Say(text) => console.note(text),
         }
@@ -286,7 +286,7 @@ fn check_settings(data_dir: &Path) -> Result<(), String> {
             .map_err(|error| match std::env::var_os("AWS_ACCESS_KEY_ID") {
                 Some(_) => error.to_string(),
                 None => {
-                    format!("{error}. sudo passes the AWS_ variables on only with --preserve-env")
+                    format!("{error}. sudo passes on the AWS_ variables only with --preserve-env")
                 }
             });
     }
@@ -301,7 +301,7 @@ fn check_settings(data_dir: &Path) -> Result<(), String> {
     match tried.is_ok_and(|it| it.success()) {
         true => Ok(()),
         false => Err(format!(
-            "the user {USER} cannot write to {}: check the rights on the way to it",
+            "the user {USER} cannot write to {}: check the permissions of the directory and its parents",
             place.display()
         )),
     }

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 /// Runs a program, and returns what it printed.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let failed = |why: &str| format!("`{program} {}` has failed: {why}", arguments.join(" "));
+    let failed = |why: &str| format!("`{program} {}` failed: {why}", arguments.join(" "));
     let output = Command::new(program)
         .args(arguments)
         // `su` leaves out the folders with the programs of root.

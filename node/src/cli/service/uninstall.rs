@@ -12,7 +12,7 @@ use std::path::Path;
 
 pub(super) fn plan() -> Result<Plan, CliError> {
     let mut plan = Plan {
-        result: "no service runs a node here".to_owned(),
+        result: "no node is running as a service on this machine".to_owned(),
         ..Plan::default()
     };
     let is_started = system::is_started();
@@ -56,7 +56,7 @@ fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
     {
         if !moving::is_free(data_dir) {
             return Err(CliError::Refused(format!(
-                "{} is not empty: move it away, so that the data can return",
+                "{} is not empty: move it elsewhere so that the data can be moved back",
                 data_dir.display()
             )));
         }
@@ -84,7 +84,7 @@ fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
         .for_each(|it| plan.give(it, owner));
     if let Ok(settings) = NewFile::read(Path::new(SYSTEM_FILE)) {
         let path = free_name(&settings.path, "removed");
-        let text = format!("keep the settings of the service as {}", path.display());
+        let text = format!("keep the service's settings as {}", path.display());
         plan.write(NewFile { path, ..settings }, Some(text));
         match record
             .earlier_settings
@@ -96,13 +96,13 @@ fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
                     path: SYSTEM_FILE.into(),
                     ..earlier
                 },
-                Some(format!("put the earlier {SYSTEM_FILE} back")),
+                Some(format!("restore the previous {SYSTEM_FILE}")),
             ),
             None => plan.steps.push(Step::Remove(SYSTEM_FILE.into())),
         }
     }
     plan.result = format!(
-        "the node is stopped, and its data is in {}\nthe user {USER}, the program, and the copies in {SETTINGS_FOLDER} stay\nto start the node as before, run {}",
+        "the node is stopped, and its data is in {}\nthe user {USER}, the binary, and the copies in {SETTINGS_FOLDER} were left in place\nto start the node as before, run {}",
         data_dir.display(),
         record.start
     );

@@ -67,8 +67,8 @@ pub(crate) fn confirm(console: &mut Console<'_>, what: &str) -> Result<(), CliEr
     match answer.trim_ascii() {
         b"yes" => Ok(()),
         _ if answer.is_empty() => Err(CliError::Usage(
-            "nothing was done: there was no confirmation; add --yes to confirm".to_owned(),
+            "no changes were made: there was no confirmation; add --yes to confirm".to_owned(),
         )),
-        _ => Err(CliError::Refused("nothing was done".to_owned())),
+        _ => Err(CliError::Refused("no changes were made".to_owned())),
     }
 }

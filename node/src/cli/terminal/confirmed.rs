@@ -27,7 +27,7 @@ pub(crate) fn show(
         console.print(&format!("MAY STILL ACCEPT: {unnamed} more verifiers of other API keys, which are not listed here"))?;
     }
     if let more @ 1.. = confirmed.unbounded_more {
-        console.print(&format!("MAY STILL ACCEPT: verifiers of {more} more pairs of an API key and a node, which are not listed here"))?;
+        console.print(&format!("MAY STILL ACCEPT: verifiers for {more} more combinations of API key and node, which are not listed here"))?;
     }
     Ok(())
 }
@@ -52,14 +52,14 @@ fn waited_for(one: &WaitedFor) -> String {
     let (node, followers) = (one.node_id, followers(one.verifiers));
     let verifiers = verifiers(one.verifiers, one.api_key.as_deref());
     let what = match &*one.why {
-        "no_answer" => format!("node {node} did not answer{followers}"),
+        "no_answer" => format!("node {node} did not respond{followers}"),
         "behind" => format!("node {node} had not applied the revocation{followers}"),
-        "removed" => format!("node {node} was removed from the cluster a moment ago{followers}"),
+        "removed" => format!("node {node} was recently removed from the cluster{followers}"),
         "restarted" => format!(
             "node {node} has just started, and does not know which verifiers followed it before"
         ),
         "many_gone" => {
-            format!("more verifiers disconnected from node {node} at once than it remembers")
+            format!("more verifiers disconnected from node {node} at once than it can track")
         }
         "members_unknown" => format!(
             "node {node}, which handled this request, does not know yet which nodes have left the cluster"
@@ -96,12 +96,12 @@ fn unbounded(one: &Unbounded) -> String {
         ),
         (None, Some(key)) => {
             let how = match &*one.why {
-                "no_answer" => format!("follow node {node}, which did not answer,"),
+                "no_answer" => format!("follow node {node}, which did not respond,"),
                 "behind" => format!("follow node {node}, which had not applied the revocation,"),
                 "removed" => format!("followed node {node} before it was removed"),
                 "restarted" => format!("followed node {node} before it restarted"),
                 "many_gone" => {
-                    format!("disconnected from node {node}, more at once than it remembers,")
+                    format!("disconnected from node {node}, more at once than it can track,")
                 }
                 other => format!("followed node {node} ({other})"),
             };
@@ -169,15 +169,15 @@ mod tests {
         };
         assert_eq!(
             no_answer(json!(0)),
-            "waited for leases to expire: node 3 did not answer"
+            "waited for leases to expire: node 3 did not respond"
         );
         assert_eq!(
             no_answer(json!(7)),
-            "waited for leases to expire: node 3 did not answer; 7 verifiers followed it"
+            "waited for leases to expire: node 3 did not respond; 7 verifiers followed it"
         );
         assert_eq!(
             no_answer(Value::Null),
-            "waited for leases to expire: node 3 did not answer; it is unknown how many verifiers followed it"
+            "waited for leases to expire: node 3 did not respond; it is unknown how many verifiers followed it"
         );
         let silent =
             json!({"node_id": 2, "why": "not_acknowledged", "api_key": "billing", "verifiers": 2});

@@ -36,7 +36,9 @@ impl Console<'_> {
     ) -> Result<(), CliError> {
         self.print(table)?;
         if let Some(cursor) = next_cursor.map(show::clean) {
-            self.note(&format!("there are more: continue with --cursor {cursor}"));
+            self.note(&format!(
+                "more results are available: continue with --cursor {cursor}"
+            ));
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ impl Environment {
             } else {
                 lines.push(format!("{name}='{}'", value.replace('\'', r"'\''")));
                 notes.push(format!(
-                    "warning: {name} has special characters, and is quoted for a shell; check how your program reads it. Docker keeps the quotes"
+                    "warning: {name} contains special characters and is quoted for a shell; check how your application parses it. Docker keeps the quotes"
                 ));
             }
         }
@@ -84,18 +84,20 @@ fn save_ca(pem: &str, directory: &Path, notes: &mut Vec<String>) -> String {
     let mut name = CA_FILE.to_owned();
     let mut saved = create(&directory.join(&name), pem);
     if saved.as_ref().is_err_and(is_taken) {
-        notes.push(format!("{CA_FILE} has other content, and stays as it is"));
+        notes.push(format!(
+            "{CA_FILE} already exists with different contents and was left unchanged"
+        ));
         name = CA_FILE.replace('.', &format!("-{}.", hex(&hash_key(pem).0[..4])));
         saved = create(&directory.join(&name), pem);
     }
     notes.push(match saved {
         Ok(()) => format!(
-            "the CA of the cluster is in {name}: copy this file into the directory in which the application starts"
+            "the cluster's CA certificate is in {name}: copy this file to the application's working directory"
         ),
         Err(error) => {
             let lines: Vec<_> = pem.lines().map(show::clean).collect();
             format!(
-                "warning: {name} cannot be written: {error}. Save this text under that name, in the directory in which the application starts:\n{}",
+                "warning: {name} cannot be written: {error}. Save the following text under that name in the application's working directory:\n{}",
                 lines.join("\n")
             )
         }

@@ -49,7 +49,7 @@ async function post(path) {
   const answer = await fetch(path, { method: 'POST' }).catch(() => null);
   if (!answer || answer.ok) return '';
   const body = await answer.json().catch(() => ({}));
-  return body.why ?? `The demo answered with status ${answer.status}. Try again.`;
+  return body.why ?? `The demo responded with status ${answer.status}. Try again.`;
 }
 
 async function poll() {

@@ -28,11 +28,11 @@ function healthy(story) {
   const done = story.logouts.ms_by_fault;
   const leader = story.nodes.find((node) => node.leads);
   if (!story.settled || !story.nodes.every(works)) {
-    return waiting('The nodes find each other.', 'A node that was away gets everything that it has missed.');
+    return waiting('The nodes are connecting.', 'A node that was offline catches up on everything it missed.');
   }
   if (story.laptop.user && story.phone.user) {
     const title = 'You are logged in on your laptop and your phone.';
-    return { title, text: 'Now your phone is stolen. How soon can you lock the thief out?', ...LOGOUT };
+    return { title, text: 'Now your phone is stolen. How quickly can you lock it out?', ...LOGOUT };
   }
   if (story.laptop.user || story.phone.user) {
     return { title: 'You are logged in on one device.', text: 'Log in on the other one too.', ...LOGIN };
@@ -41,48 +41,48 @@ function healthy(story) {
   if (!('killed' in done)) {
     const ordinary = story.ordinary.verdict === 'accepted' ? 'does not' : 'needed minutes';
     return {
-      title: `The shop refuses the stolen JWT. An ordinary service ${ordinary}.`,
-      text: 'Does that hold when a server dies? Kill the process of the node that leads the cluster.',
+      title: `The shop rejects the stolen JWT. An ordinary service ${ordinary}.`,
+      text: 'Does that still work when a server crashes? Kill the leader’s process to find out.',
       label: 'Kill the leader',
       paths: [`/nodes/${leader.id}/kill`],
     };
   }
   if (!('cut' in done)) {
     return {
-      title: 'All three nodes work again.',
-      text: 'Now the harder case: a leader that still runs, but cannot reach the other nodes.',
+      title: 'All three nodes are healthy again.',
+      text: 'Now the harder case: a leader that is still running but cannot reach the other nodes.',
       label: 'Pull the leader’s cable',
       paths: [`/nodes/${leader.id}/unplug`],
     };
   }
   return {
-    title: 'The logout held with a dead node, and with a node that was cut off.',
-    text: 'Your application needs only a few lines for this. Or go on here: what if two nodes fail?',
+    title: 'The logout worked through a node crash and a network partition.',
+    text: 'Your application needs only a few lines for this. Or keep experimenting: what if two nodes fail?',
     label: 'Use it in your application',
     target: 'next',
   };
 }
 
 function withFault(story, node) {
-  const title = `Node ${node.id} is ${node.running ? 'cut off' : 'dead'}.`;
-  if (!story.settled) return waiting(title, 'The other two agree on a leader, and the verifiers change to them.');
+  const title = `Node ${node.id} is ${node.running ? 'partitioned' : 'down'}.`;
+  if (!story.settled) return waiting(title, 'The other two agree on a leader, and the verifiers fail over to them.');
   if (story.laptop.user && story.phone.user) {
     return { title: `${title} You are logged in.`, text: 'Is the logout still as fast?', ...LOGOUT };
   }
   if (story.logouts.last?.fault === faultOf(node) && !story.laptop.user && !story.phone.user) {
     const text = node.running
-      ? `Node ${node.id} cannot know of it. So it stops accepting sessions within 2 seconds, and lets no thief in.`
-      : 'Bring the node back. It learns of the logout before it answers a request.';
+      ? `Node ${node.id} missed it, but stops accepting sessions within 2 seconds, so no attacker gets in.`
+      : 'Bring the node back. It catches up on the logout before it serves a request.';
     return { title: `The logout did not need node ${node.id}.`, text, ...repair(node) };
   }
   const leader = story.nodes.find((it) => it.leads);
-  return { title: `${title} Node ${leader.id} leads.`, text: 'Two of three nodes are enough to go on.', ...LOGIN };
+  return { title: `${title} Node ${leader.id} is the leader.`, text: 'Two of three nodes form a quorum.', ...LOGIN };
 }
 
 function withoutMajority(gone) {
   return {
-    title: `${gone.length === 2 ? 'Two' : 'All'} nodes are gone, so logins and logouts stop.`,
-    text: 'Within 2 seconds the shop answers 503, and does not guess. No session is lost. Bring nodes back to go on.',
+    title: `${gone.length === 2 ? 'Two' : 'All'} nodes are unavailable, so logins and logouts stop.`,
+    text: 'Within 2 seconds the shop returns 503 instead of guessing. No session is lost. Bring nodes back to continue.',
     ...repair(gone[0]),
   };
 }

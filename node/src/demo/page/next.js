@@ -51,5 +51,5 @@ function showProgram(code) {
 
 async function copy(text, what) {
   const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false);
-  byId('copied').textContent = isCopied ? `${what} is copied.` : `${what} is not copied. Select it, and copy it.`;
+  byId('copied').textContent = isCopied ? `${what} was copied.` : `${what} could not be copied. Select it and copy it manually.`;
 }

@@ -41,7 +41,7 @@ function showDevice(name, story, act) {
   const [state, icon, title, subtitle] = user
     ? ['in', 'person', `Hello, ${user}`, 'Logged in']
     : canCheck
-      ? ['out', 'lock', 'Logged out', 'JWT refused']
+      ? ['out', 'lock', 'Logged out', 'JWT rejected']
       : ['paused', 'pause', 'Please wait', 'Cannot check'];
   const answer = status === 200 && user ? '200 accepted' : code ? `${status} ${code.replace(/^\w+?_/, '')}` : '';
   device.dataset.state = state;
@@ -56,15 +56,15 @@ function showFigure({ logouts: { last }, laptop, phone }) {
   const measure = byId('measure');
   if (!last) {
     measure.dataset.state = 'empty';
-    const detail = 'It runs from the logout until the shop refuses both devices.';
+    const detail = 'It runs from the logout until the shop rejects both devices.';
     return fill(measure, { '.label': 'The stopwatch is ready', '.number': '0.0', '.detail': detail, '.note': '' });
   }
   const isOver = laptop.status !== 401 || phone.status !== 401;
   const devices = last.devices === 1 ? 'one device' : 'both devices';
-  const cluster = { none: 'all three nodes', killed: 'one node dead', cut: 'one node cut off' }[last.fault];
+  const cluster = { none: 'all three nodes', killed: 'one node down', cut: 'one node partitioned' }[last.fault];
   measure.dataset.state = isOver ? 'past' : 'good';
   fill(measure, {
-    '.label': isOver ? 'The last logout took' : 'Refused after',
+    '.label': isOver ? 'The last logout took' : 'Rejected after',
     '.number': milliseconds(last.ms),
     '.detail': `Measured on ${devices}, with ${cluster}.`,
     '.note': confirmationText(last.confirmation),
@@ -72,20 +72,20 @@ function showFigure({ logouts: { last }, laptop, phone }) {
 }
 
 function confirmationText({ state, ms, waited_for: waitedFor }) {
-  if (state === 'waiting') return 'Curfew still waits for the last node to confirm …';
+  if (state === 'waiting') return 'Curfew is still waiting for the last node to confirm …';
   if (state === 'failed') return 'The cluster could not confirm this for every node.';
   if (!waitedFor?.length) return `Every node and verifier confirmed it after ${duration(ms)}.`;
   const silent = waitedFor.find(({ why }) => why === 'no_answer' || why === 'behind');
   const who = silent ? `Node ${silent.node_id}` : 'A node or a verifier';
-  return `${who} was silent. Confirmed after ${duration(ms)}, when its lease ran out.`;
+  return `${who} was silent. Confirmed after ${duration(ms)}, when its lease expired.`;
 }
 
 function showOrdinary({ ordinary: { verdict, seconds_left: left = 0 }, phone }) {
   const isRevoked = phone.code === 'session_revoked';
   const [state, label, detail] =
-    verdict === 'expired' ? ['past', 'Refuses at last', 'The JWT of the phone has expired by itself.']
+    verdict === 'expired' ? ['past', 'Finally rejects it', 'The phone’s JWT has expired.']
     : verdict === 'invalid' ? ['past', 'Has no valid JWT', 'Log in on the phone.']
-    : isRevoked ? ['bad', 'Still accepts for', 'The JWT of the phone is revoked, but its signature is good.']
+    : isRevoked ? ['bad', 'Still accepts for', 'The phone’s JWT is revoked, but its signature is still valid.']
     : ['past', 'Accepts the phone’s JWT for', 'It checks the signature and the expiry, and nothing else.'];
   const time = `${Math.floor(left / 60)}:${String(left % 60).padStart(2, '0')}`;
   const panel = byId('ordinary');
@@ -98,15 +98,15 @@ function showCluster({ nodes }, act) {
   const list = byId('nodes');
   nodes.forEach((node, at) => showNode(list.children[at] ?? list.appendChild(fromTemplate('node')), node, act));
   const working = nodes.filter(works).length;
-  const outlook = ['Logins wait for a majority.', 'Logins go on.', 'Any one may fail.'][Math.max(0, working - 1)];
-  setText(byId('verdict'), `${working} of 3 nodes ${working === 1 ? 'works' : 'work'}. ${outlook}`);
+  const outlook = ['Logins need a quorum.', 'Logins continue.', 'Any one can fail.'][Math.max(0, working - 1)];
+  setText(byId('verdict'), `${working} of 3 nodes ${working === 1 ? 'is healthy' : 'are healthy'}. ${outlook}`);
 }
 
 function showNode(item, node, act) {
   const { id, running, plugged, ready, leads } = node;
   const [state, text] =
-    !running ? ['dead', 'Dead']
-    : !plugged ? ['cut', ready ? 'Cut off' : 'Cut off, refuses']
+    !running ? ['dead', 'Down']
+    : !plugged ? ['cut', ready ? 'Partitioned' : 'Stale']
     : ready ? ['ready', 'Ready']
     : ['waiting', 'Not ready'];
   item.dataset.state = state;

@@ -104,7 +104,7 @@ fn restored_cluster_accepts_no_old_credential() {
         true,
     );
     assert!(
-        checked.contains("all of it can be read") && checked.contains("active sessions"),
+        checked.contains("intact and fully readable") && checked.contains("active sessions"),
         "{checked}"
     );
     assert!(node.terminate().success());
@@ -399,6 +399,6 @@ fn node_makes_the_first_scheduled_backup_at_once() {
             ],
             true
         )
-        .contains("all of it can be read")
+        .contains("intact and fully readable")
     );
 }

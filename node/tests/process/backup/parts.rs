@@ -484,7 +484,7 @@ fn new_ca_and_new_secret_bring_a_backup() {
             text(&file),
         ]);
         let said = check.run().stderr;
-        String::from_utf8_lossy(&said).contains("all of it can be read")
+        String::from_utf8_lossy(&said).contains("intact and fully readable")
     });
 }
 

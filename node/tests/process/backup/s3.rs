@@ -146,7 +146,7 @@ fn backup_in_a_bucket_is_restored() {
     assert!(
         storage
             .curfew(&["backup", "check", backup, "--data-dir", text(&old)], true)
-            .contains("all of it can be read")
+            .contains("intact and fully readable")
     );
     let missing = storage.curfew(
         &[

@@ -230,7 +230,7 @@ fn doctor_names_each_mistake_of_an_application() {
     assert_eq!(stage.doctor(""), expect(0, ""));
     let said = String::from_utf8(stage.output("CURFEW_AUDIENCE=blog", &[]).stdout).expect("text");
     for line in [
-        format!("ok       Redis at {redis} answers\n"),
+        format!("ok       Redis at {redis} responds\n"),
         "failure  JWTs have the audience shop, but the application expects blog [audience_wrong]\n"
             .to_owned(),
         "         - Set `CURFEW_AUDIENCE=shop`.\n".to_owned(),

@@ -42,7 +42,7 @@ fn each_lack_ends_with_its_command() {
     assert!(
         first
             .run(&["secret", "save", "--out", text(&inside)], 2)
-            .contains("is in the data directory")
+            .contains("is inside the data directory")
     );
     for _ in 0..2 {
         first.run(&["secret", "save", "--out", text(&saved)], 0);
@@ -123,7 +123,7 @@ fn doctor_says_when_it_has_no_key() {
     fs::rename(open.node.data_dir.join("root.key"), &key_file).expect("moved");
     let said = open.run(&["doctor"], 1);
     assert!(
-        said.contains("needs an API key, and none was sent") && !said.contains("refuses"),
+        said.contains("requires an API key, but none was sent") && !said.contains("rejects"),
         "{said}"
     );
     assert!(
