@@ -1,4 +1,5 @@
-//! The commands of the program `curfew`, and its demo. ARCHITECTURE.md lists the other crates.
+//! The commands of the `curfew` binary, including the demo. ARCHITECTURE.md describes the other
+//! crates.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! `curfew`: a node of the session cluster, and the command line for it.
+//! The `curfew` binary, which runs a cluster node and provides the command-line interface.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The errors of commands, their exit codes and their formats.
+//! Command errors, with their exit codes and output formats.
 
 use curfew_http::types::ProblemDocument;
 use curfew_server::config::ConfigError;
@@ -38,7 +38,7 @@ pub(crate) enum CliError {
     /// The command failed, for example because no response came.
     #[error("{0}")]
     Failed(String),
-    /// The server has accepted the request, but its response has another form than expected.
+    /// The server accepted the request, but its response isn't in the expected format.
     #[error(
         "the node's response cannot be read: {0}; use a curfew binary from the same release as the node"
     )]

@@ -1,5 +1,5 @@
-//! Changes of files that root makes for another user. None follows a symbolic link, because that user
-//! may control the directory.
+//! File operations that root performs on behalf of another user. They never follow symbolic links,
+//! because that user may control the directory.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! `curfew health`: the health check of a container whose image holds no other program.
+//! `curfew health`: a readiness check that works in container images with no other tools.
 
 use super::Console;
 use super::args::HealthArgs;

@@ -1,5 +1,5 @@
-//! `curfew completions` and `curfew man`: files for shells and for `man`, from the same definitions
-//! as `--help`.
+//! `curfew completions` and `curfew man`: generates shell completions and man pages from the same
+//! definitions as `--help`.
 
 use super::Console;
 use super::args::Args;

@@ -1,4 +1,4 @@
-//! Lets Ctrl-C end a command at a point of its own choice.
+//! Handles Ctrl-C so that a command can stop at a safe point.
 
 use super::error::CliError;
 use curfew_server::boot::serve::StopSignals;
@@ -13,14 +13,15 @@ const INTERRUPTED: i32 = 130;
 /// What SIGHUP does, which a lost terminal sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum HangUp {
-    /// It ends the process, except under `nohup`.
+    /// Terminates the process, except under `nohup`.
     AsUsual,
     /// The same as Ctrl-C.
     Interrupts,
 }
 
-/// Returns a channel that gets a message at the first SIGINT or SIGTERM. `notice` is printed then. The
-/// second signal ends the process, because a command can wait for minutes for a server that is down.
+/// Returns a channel that receives a message on the first SIGINT or SIGTERM, and prints `notice` at
+/// that point. A second signal terminates the process, because a command can spend minutes waiting
+/// for a server that is down.
 pub(super) fn listen(notice: &'static str, hang_up: HangUp) -> Result<Receiver<()>, CliError> {
     let failed = |error| CliError::Failed(format!("cannot wait for signals: {error}"));
     let runtime = Builder::new_current_thread().enable_io().build();

@@ -1,5 +1,6 @@
-//! Reads the invitation for `curfew join`: from a file, the environment, standard input or a hidden
-//! prompt. Never from an argument, because other users of the machine can read arguments.
+//! Reads the invitation for `curfew join` from a file, the environment, standard input, or a hidden
+//! prompt. It is never accepted as an argument, because other users on the machine can see
+//! command-line arguments.
 
 use super::Console;
 use super::args::JoinArgs;

@@ -1,9 +1,10 @@
-//! The command line: parses the arguments, runs a command and returns the exit code.
+//! The command-line interface: parses the arguments, runs a command, and returns its exit code.
 //!
-//! Commands use a cluster over HTTP, like any other client. Commands for a data directory do only
-//! what its operator could do by hand. No command takes a credential from the arguments, because
-//! other users of the machine can read them. This module does not run a node: `serve` and `join`
-//! load the settings and pass them to the caller's function.
+//! Commands access a cluster over HTTP, like any other client. Commands that work on a data
+//! directory do only what its operator could do by hand. No command accepts a credential as an
+//! argument, because other users on the machine can see command-line arguments. This module doesn't
+//! run a node itself: `serve` and `join` load the configuration and pass it to a function that the
+//! caller provides.
 
 pub(crate) mod admin;
 mod args;
@@ -41,9 +42,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use terminal::console::Console;
 
-/// Runs the command in `args` (the first is the program's name). Exit code 0 means done, 1 refused
-/// or failed, 2 wrong usage or configuration. `curfew serve`, `curfew join` and `curfew` without a
-/// subcommand call `serve` with checked settings.
+/// Runs the command in `args`, whose first element is the name of the binary. Returns exit code 0
+/// on success, 1 if the command failed or was rejected, and 2 for invalid usage or configuration.
+/// `curfew serve`, `curfew join`, and `curfew` without a subcommand call `serve` with a validated
+/// configuration.
 pub fn run(
     args: impl IntoIterator<Item = OsString>,
     serve: impl FnOnce(Config, Launch) -> ExitCode,

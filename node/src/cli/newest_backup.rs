@@ -1,5 +1,5 @@
-//! Opens the backup that `curfew restore` or `curfew backup check` names: one file, or the newest whole
-//! one in a directory or bucket.
+//! Opens the backup for `curfew restore` or `curfew backup check`: either a single file or the
+//! newest intact backup in a directory or bucket.
 
 use super::Console;
 use super::args::PassphraseArgs;

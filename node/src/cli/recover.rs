@@ -1,5 +1,5 @@
-//! `curfew recover clock` lets an operator correct the time of a cluster. `curfew recover quorum`
-//! goes on with one node after the loss of a majority, or before an entry that ends every node.
+//! `curfew recover clock` corrects cluster time. `curfew recover quorum` forms a new cluster from
+//! one node, either after quorum loss or from just before a log entry that crashes every node.
 
 use super::Console;
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};

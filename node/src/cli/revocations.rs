@@ -1,6 +1,6 @@
-//! `curfew revocations follow` prints each revocation once, and switches to another node when one
-//! fails. `curfew revocations export` writes what ends to a file, so that a restore from a backup
-//! can keep the other sessions.
+//! `curfew revocations follow` prints each revocation once, failing over to another node when
+//! necessary. `curfew revocations export` records ended sessions in a file so that a restore can
+//! keep the remaining sessions.
 
 use super::Console;
 use super::args::{ExportArgs, RevocationsArgs, RevocationsVerb, TargetArgs};
@@ -76,8 +76,8 @@ impl From<SseError> for StreamEnd {
 }
 
 impl RevocationPrinter {
-    /// Switches between the nodes until the output closes, a node refuses the request for good, or
-    /// no node answers at the start.
+    /// Cycles through the nodes until the output is closed or a node rejects the request
+    /// permanently. Also gives up if no node responds to the initial connection attempts.
     fn follow(
         &mut self,
         console: &mut Console<'_>,
@@ -126,7 +126,7 @@ impl RevocationPrinter {
         };
         if status != 200 {
             let mut text = String::new();
-            // Without a text, the error names the status.
+            // If the body can't be read, the error reports only the status.
             let _ = body.take(REFUSAL_MAX_BYTES).read_to_string(&mut text);
             let error = refusal(server, status, &text);
             // 429 and 5xx are temporary; every other refusal would repeat.

@@ -1,4 +1,4 @@
-//! `curfew session start|show|list|authenticate|revoke`.
+//! `curfew session start|show|list|authenticate|why|revoke`.
 
 use super::Console;
 use super::admin::fields::report_lines;

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 const SESSION_ID: &str = "ses_AQEBAQEBAQEBAQEBAQEBAQ";
 const AT: &str = "2026-01-01T10:00:00.000Z";
 
-/// An object with other or further members.
+/// Returns the object with these fields replaced or added.
 fn with(mut object: Value, members: Value) -> Value {
     let members: serde_json::Map<_, _> = serde_json::from_value(members).unwrap();
     object.as_object_mut().unwrap().extend(members);
@@ -752,7 +752,7 @@ fn cluster_status_fits_on_a_screen() {
     );
 }
 
-/// An output whose reader closes it after some texts.
+/// An output stream whose reader closes it after a number of writes.
 struct ClosedAfter {
     texts: usize,
     out: Vec<u8>,

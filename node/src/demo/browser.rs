@@ -1,4 +1,4 @@
-//! The browser of a device. It has cookies of its own, and uses its instance of the shop over HTTP.
+//! Simulates a device's browser, which keeps its own cookies and calls its shop instance over HTTP.
 
 use super::cookies::{JWT, SESSION};
 use super::shop::{Device, LoggedOut};
@@ -22,7 +22,7 @@ pub(super) struct DeviceBrowser {
 #[derive(Clone, Default)]
 struct Cookies {
     session: String,
-    /// The browser keeps the JWT after a logout, as a thief would.
+    /// The browser keeps the JWT after a logout, as an attacker would.
     jwt: String,
 }
 

@@ -1,7 +1,7 @@
-//! The network between the nodes, with a cable for each node that the visitor can pull.
+//! Simulates the network between the nodes, with a cable for each node that the user can unplug.
 //!
-//! A node reaches each other node only through a relay. While the cable at either end is pulled, an
-//! open connection falls silent, and a new one fails.
+//! Nodes reach each other only through relays. While the cable at either end is unplugged, open
+//! connections stall and new connections fail.
 
 use super::nodes::{COUNT, DemoNodes};
 use curfew_platform::clock::wait;

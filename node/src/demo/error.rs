@@ -1,4 +1,4 @@
-//! Why the demo cannot run.
+//! The errors that stop the demo.
 
 use std::io;
 

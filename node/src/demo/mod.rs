@@ -1,8 +1,9 @@
-//! `curfew demo`: three nodes, a small shop and two devices on this machine. One page shows that a
-//! user who logs out everywhere is refused within milliseconds, also while a node is dead or cut off.
+//! `curfew demo`: runs three nodes, a small shop, and two simulated devices on this machine. A web
+//! page shows that a user who logs out everywhere is rejected within milliseconds, even while a
+//! node is down or partitioned.
 //!
-//! `shop`, `cookies` and `sessions` are also the example for your own service. They use only what any
-//! service can use: the HTTP API of the nodes, and the crate `curfew-verifier`.
+//! `shop`, `cookies`, and `sessions` also serve as an example for your own service. They use only
+//! the public interfaces: the nodes' HTTP API and the `curfew-verifier` crate.
 
 mod browser;
 mod cables;
@@ -116,7 +117,7 @@ fn devices(port: u16) -> [Device; 2] {
     ]
 }
 
-/// Waits for the cluster. Then gives each device an instance of the shop with a verifier of its own.
+/// Waits for the cluster, then creates a shop instance with a dedicated verifier for each device.
 async fn prepare(
     devices: [Device; 2],
     nodes: &Arc<DemoNodes>,

@@ -1,4 +1,5 @@
-//! The three nodes of the demo. Each is a process of this program, as on a machine of its own.
+//! The demo's three nodes. Each runs this binary in a separate process, as it would on a real
+//! machine.
 
 use super::DemoError;
 use curfew_crypto::secret::hex;
@@ -19,7 +20,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(super) const COUNT: usize = 3;
-/// The nodes share their machine with a browser. With these time-outs, its work causes no election.
+/// The nodes share the machine with a browser. These timeouts keep its load from triggering
+/// elections.
 const ELECTIONS: &str = "[raft]\nelection_min_ms = 500\nelection_max_ms = 750\n";
 /// How often the start looks at the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
-//! A service with an ordinary JWT library. It checks the signature and the expiry with the published
-//! keys, and learns of no revocation.
+//! A service that uses an ordinary JWT library. It checks the signature against the published keys
+//! and checks the expiration time, but it never learns about revocations.
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;

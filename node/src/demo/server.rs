@@ -1,4 +1,4 @@
-//! The HTTP servers of the demo, and their guards. Each has one instance of the shop, and the page.
+//! The demo's HTTP servers and their request guards. Each serves one shop instance and the page.
 
 use super::page;
 use super::shop::{self, Shop};

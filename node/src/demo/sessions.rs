@@ -1,4 +1,4 @@
-//! How the shop starts, renews and ends sessions: with HTTP requests to the nodes.
+//! The HTTP client that the shop uses to create, renew, and revoke sessions.
 
 use bytes::Bytes;
 use curfew_platform::dice;
@@ -18,7 +18,7 @@ pub(super) struct DemoClient {
     api_key: String,
 }
 
-/// The answer of a node.
+/// A node's response.
 pub(super) struct DemoAnswer {
     pub(super) status: u16,
     body: Bytes,

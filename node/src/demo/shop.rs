@@ -1,4 +1,4 @@
-//! A shop with a login. Copy it for your own service.
+//! A shop with a login, which you can use as a template for your own service.
 
 use super::cookies::{self, logged_out, session_token};
 use super::sessions::{DemoAnswer, DemoClient};
@@ -206,8 +206,7 @@ pub(super) struct LoggedOut {
     pub(super) waited_for: Vec<WaitedFor>,
 }
 
-/// Logs out on all devices. The answer comes when no node and no verifier accepts a session of the
-/// user any more.
+/// Logs out on all devices. Responds once no node or verifier accepts any of the user's sessions.
 async fn end_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
     shop.pressed.now();
     let body = RevokeRequest {
@@ -237,8 +236,8 @@ async fn watch(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
             Reason::Session | Reason::User | Reason::All => {
                 format!("event: ended\ndata: {}\n\n", ms(shop.pressed.us_ago()))
             }
-            // The session goes on. The stream ends, and the browser asks again with its present
-            // JWT.
+            // The session is still active. The stream closes, and the browser reconnects with its
+            // current JWT.
             _ => String::new(),
         }
     };

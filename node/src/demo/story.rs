@@ -1,6 +1,6 @@
-//! The story that the page shows: the two devices, the nodes, and the measured logouts.
+//! The state that the demo page displays: the two devices, the nodes, and the measured logouts.
 //!
-//! The story lives in this process, so a reload or a second tab shows the same.
+//! The state lives in this process, so it survives a reload and is shared between tabs.
 
 use super::browser::{DeviceBrowser, SessionWatch, ShopVerdict};
 use super::cables::Cables;

@@ -1,8 +1,8 @@
 //! `curfew api-keys create|list|rotate|revoke|reset-root`.
 //!
-//! A new key is shown only once. It goes to the terminal, into a file of its own, or to the program
-//! that reads the output: alone, or within the JSON response with `--json`. If the key cannot be
-//! written there, the command prints it anyway.
+//! A new key is shown only once. It is written to the terminal, a file, or a pipe, either alone or
+//! as part of the JSON response with `--json`. If writing the key to its destination fails, the
+//! command prints it instead so that it isn't lost.
 
 use crate::cli::Console;
 use crate::cli::args::{

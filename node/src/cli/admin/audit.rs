@@ -1,7 +1,8 @@
 //! `curfew audit list|export|verify`.
 //!
-//! An exported line is an entry as JSON. `hash` is the SHA-256 of the other members, and `previous`
-//! is the hash of the entry before. So a changed, missing or moved line is found without a node.
+//! An export contains one JSON entry per line. `hash` is the SHA-256 hash of the entry's other
+//! fields, and `previous` is the hash of the preceding entry, so an altered, missing, or reordered
+//! line can be detected without contacting a node.
 
 use crate::cli::Console;
 use crate::cli::args::{AuditArgs, AuditVerb, TargetArgs};
@@ -39,7 +40,8 @@ fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
     Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
-/// An entry with all members that were sent, also those of a later release: its hash covers them.
+/// An entry with every field that the node sent, including fields from a later release, because the
+/// hash covers all of them.
 type Entry = Map<String, Value>;
 
 /// Reads the log after an index, one page after the other.

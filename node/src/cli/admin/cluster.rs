@@ -92,8 +92,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// Shows the status again and again, until the output closes or the user ends the process. A failed
-/// request does not end the watch.
+/// Prints the status repeatedly until the output is closed or the user interrupts the process. A
+/// failed request doesn't stop the loop.
 fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(), CliError> {
     let in_place = console.is_terminal && !json;
     if in_place {

@@ -1,4 +1,4 @@
-//! `curfew applications fields`, and the lines that say what Curfew sees in stored sessions.
+//! `curfew applications fields`, and the summary of what Curfew detects in stored sessions.
 
 use super::api_keys::client;
 use crate::cli::Console;
@@ -232,7 +232,7 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
     })
 }
 
-/// The flags replace all patterns, so they repeat the present ones.
+/// The flags replace all existing patterns, so the suggestion includes the current ones.
 fn plain_flags(
     KeysShape {
         plain,

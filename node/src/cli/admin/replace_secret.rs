@@ -1,7 +1,7 @@
-//! `curfew secret replace --leaked`: the answer to a theft of the cluster's data and its secret.
+//! `curfew secret replace --leaked`: recovers from a compromise of the cluster's data and secret.
 //!
-//! This command draws the new root API key, and shows it before it sends the hash of the key to the
-//! cluster. So the key is not lost if the command is interrupted.
+//! The command generates the new root API key and shows it before sending its hash to the cluster,
+//! so the key isn't lost if the command is interrupted.
 
 use crate::cli::Console;
 use crate::cli::args::{ReplaceArgs, TargetArgs};

@@ -1,4 +1,4 @@
-//! `curfew secret save`: takes the secrets that an operator must keep away from the nodes.
+//! `curfew secret save`: saves the secrets that an operator must store separately from the nodes.
 
 use crate::cli::Console;
 use crate::cli::args::TargetArgs;

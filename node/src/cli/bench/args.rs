@@ -1,4 +1,4 @@
-//! The nodes that the arguments of `curfew bench` name.
+//! Resolves the nodes that the `curfew bench` arguments specify.
 
 use crate::cli::args::bench_args::RevocationArgs;
 use crate::cli::client::target::{ListenerUrl, Sources};

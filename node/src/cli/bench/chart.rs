@@ -1,5 +1,5 @@
-//! The distribution as an SVG chart: panels below each other, with one logarithmic time axis.
-//! Readable on light and dark backgrounds.
+//! Renders the latency distribution as an SVG chart of stacked panels with a shared logarithmic
+//! time axis. The chart is readable on both light and dark backgrounds.
 
 use super::figures::{Delays, Summary};
 use svg::node::element::{Line, Rectangle, Style, Text};
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn labels_are_not_cut_off_or_crossed() {
-        /// About the width of the longest label, beside a mark or below the axis.
+        /// The approximate width of the longest label, whether next to a mark or below the axis.
         const WORDS: f64 = 100.0;
         for delays in [
             [1_500, 9_000, 9_100],

@@ -40,7 +40,7 @@ pub(super) struct Driver<'a, S> {
     pub(super) subjects: &'a [Arc<S>],
     /// Announces the next round to the verifiers.
     pub(super) rounds: &'a watch::Sender<Option<Arc<BenchRound>>>,
-    /// The cluster's `max_staleness`, milliseconds.
+    /// The cluster's `max_staleness`, in milliseconds.
     pub(super) max_staleness_ms: u64,
 }
 

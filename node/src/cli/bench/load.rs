@@ -1,7 +1,7 @@
-//! Additional load: starts sessions at a fixed rate during the measurement.
+//! Generates background load by creating sessions at a fixed rate during the measurement.
 //!
-//! One thread sends all requests, and does not parse the responses. It shares the processors with
-//! the measured verifiers, so its own work would count as theirs.
+//! A single thread sends all requests and doesn't parse the responses. It shares the CPUs with the
+//! verifiers being measured, so any extra work would inflate their latency.
 
 use super::sessions::{START, Supply};
 use crate::cli::client::http::NodeClient;

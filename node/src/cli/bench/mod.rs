@@ -1,9 +1,9 @@
 //! `curfew bench`: measures a cluster through its public HTTP API.
 //!
-//! `revocation` follows the feed with many real verifiers, the same library that services use. It
-//! revokes one session after the other over HTTP, and asks each verifier for its verdict as soon as
-//! the verifier has applied the revocation. One clock in this process takes all times. A separate
-//! thread receives the acknowledgement, so that busy verifiers do not delay its measured time.
+//! `revocation` follows the feed with many real verifiers, using the same library as services do.
+//! It revokes sessions one at a time over HTTP and checks each verifier as soon as that verifier
+//! has applied the revocation. All timestamps come from one clock in this process. A separate
+//! thread receives the acknowledgment so that busy verifiers don't delay its timestamp.
 
 mod args;
 mod chart;

@@ -1,4 +1,4 @@
-//! The report: a table for people, JSON for programs.
+//! Formats the benchmark report as a table, as JSON, and as a chart.
 
 use super::chart::{Panel, picture};
 use super::figures::{DelayRange, Delays, Summary};
@@ -22,7 +22,7 @@ pub(super) struct RevocationReport<'a> {
     /// Streams that were lost during the measurement.
     pub(super) lost_streams: u64,
     pub(super) load: Option<Loaded>,
-    /// The cluster's `max_staleness`, milliseconds.
+    /// The cluster's `max_staleness`, in milliseconds.
     pub(super) max_staleness_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Starts sessions over the public HTTP API, to revoke them.
+//! Creates the sessions that the benchmark revokes, using the public HTTP API.
 
 use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::ListenerUrl;

@@ -86,7 +86,7 @@ impl NodeClient {
         Self::within(ANSWER_TIMEOUT, server, api_key)
     }
 
-    /// Creates a client with a longer time-out, for `confirm=everywhere`.
+    /// Creates a client with a longer timeout, for `confirm=everywhere`.
     pub(crate) fn for_confirmed(server: ListenerUrl, api_key: String) -> Self {
         Self::within(CONFIRM_TIMEOUT, server, api_key)
     }
@@ -101,7 +101,7 @@ impl NodeClient {
         Self::build(server, Some(api_key), |client| client.read_timeout(time))
     }
 
-    /// Creates a client with this time-out for each response.
+    /// Creates a client with the given timeout for each response.
     pub(crate) fn within(time: Duration, server: ListenerUrl, api_key: String) -> Self {
         Self::build(server, Some(api_key), |client| client.timeout(time))
     }
@@ -259,7 +259,7 @@ impl NodeClient {
         body: Option<String>,
     ) -> Result<Response, CliError> {
         let request = self.request(method, path, headers, body)?;
-        // `send` starts the time-out, and a timer needs the runtime.
+        // `send` starts the timeout, and timers require the runtime.
         self.runtime
             .block_on(async { request.send().await })
             .map_err(|error| unreachable(&self.server, &error))
@@ -356,8 +356,8 @@ impl Read for ResponseBody {
     }
 }
 
-/// The text of a request, without the members that are `None`. A node of an earlier release refuses
-/// a member that it does not know, even if it is `null`.
+/// Serializes a request without its `None` fields. A node from an earlier release rejects any field
+/// that it doesn't know, even if the value is `null`.
 fn without_nulls(request: &impl Serialize) -> String {
     let text = serde_json::to_string(request).expect("a request is JSON");
     let mut members: BTreeMap<&str, &RawValue> =

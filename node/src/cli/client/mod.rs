@@ -1,4 +1,4 @@
-//! How commands find a node and talk to it.
+//! Locates a node and sends requests to it.
 
 pub(crate) mod http;
 mod own_certificate;

@@ -1,6 +1,6 @@
-//! TLS to the node on this machine. Its certificate names the host that other machines use, but
-//! commands reach it at a loopback address. So they compare the whole certificate with the file in
-//! the node's settings, instead of its name.
+//! TLS for connections to the local node. The node's certificate is issued for the hostname that
+//! other machines use, but commands connect through a loopback address. They therefore compare the
+//! entire certificate with the file in the node's settings instead of checking its name.
 
 use curfew_connection::certificate::crypto_provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

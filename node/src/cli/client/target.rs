@@ -1,4 +1,4 @@
-//! The nodes that a command talks to: their addresses, and the credentials for them.
+//! Resolves the addresses of the nodes that a command connects to, and the credentials to use.
 
 use super::trust::ServerTrust;
 use crate::cli::Console;
@@ -68,8 +68,8 @@ impl ListenerUrl {
     }
 }
 
-/// The flags that lead to a node. What they leave out comes from the environment, else from the
-/// settings of the node on this machine.
+/// The flags that locate a node. Anything that they don't specify comes from the environment, and
+/// then from the local node's settings.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sources<'a> {
     /// `--config`: the settings of the node on this machine.
@@ -221,8 +221,8 @@ impl Sources<'_> {
         ListenerUrl::new(&format!("https://{address}"), flag, &trust)
     }
 
-    /// Reads the API key: from `key_file`, else the environment, else the files of the node on this
-    /// machine.
+    /// Reads the API key from `key_file`, the environment, or the local node's files, in that order
+    /// of precedence.
     pub(crate) fn api_key(self, key_file: Option<&Path>) -> Result<String, CliError> {
         let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
             .into_iter()

@@ -1,4 +1,4 @@
-//! Which certificate a node must show, and readable errors for one that it must not.
+//! Determines which server certificates the client trusts.
 
 use super::own_certificate::only_certificate;
 use crate::cli::error::CliError;

@@ -1,4 +1,4 @@
-//! The settings of an application, from its environment or from a file of `NAME=VALUE` lines.
+//! Reads an application's settings from its environment or from a file of `NAME=VALUE` lines.
 
 use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
 use super::probe::{ProbeTarget, RedisTarget};

@@ -1,4 +1,5 @@
-//! Turns what the probes have seen into findings. These functions read no clock and ask no node.
+//! Converts probe results into findings. These functions are pure: they don't read the clock or
+//! contact a node.
 
 use super::environment::{ApplicationEnvironment, CA_FILE, WrongSetting};
 use super::probe::{Probe, ProbeFault, Protocol, TimedCheckup};

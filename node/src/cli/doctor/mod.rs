@@ -1,7 +1,8 @@
-//! `curfew doctor`: checks a cluster, and the way to it from this machine. It sends no write.
+//! `curfew doctor`: diagnoses a cluster and this machine's connectivity to it, without sending any
+//! writes.
 //!
-//! `environment` reads the settings of an application, `probe` tries an address, and `judge` turns the
-//! results into findings. The findings about the cluster itself come from a node.
+//! `environment` reads an application's settings, `probe` tests an address, and `judge` converts
+//! the results into findings. Findings about the cluster itself come from a node.
 
 mod environment;
 mod judge;
@@ -123,7 +124,7 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     Ok(without_secrets(found, key.as_slice()))
 }
 
-/// The path of this program, if sudo would not find one of its name.
+/// Returns the path of this binary if sudo wouldn't find `curfew` on its search path.
 fn path_for_sudo() -> Option<String> {
     let is_found = ["/usr/bin/curfew", "/usr/local/bin/curfew"]
         .iter()
@@ -132,7 +133,7 @@ fn path_for_sudo() -> Option<String> {
     Some(quoted(&program.to_string_lossy()))
 }
 
-/// The CA of the cluster if it has one, else the CAs of the system.
+/// Returns the cluster's CA, or the system trust store if the cluster doesn't have a CA.
 fn cluster_ca(admin: &ListenerUrl) -> ServerTrust {
     match NodeClient::without_key(probe::TIMEOUT, admin.clone()).examine("/ca.pem") {
         Ok((200, pem)) => certificates_in(pem.as_bytes())
@@ -183,7 +184,7 @@ fn listeners(
 
 /// No check prints a secret, but a server may repeat one in its error.
 fn without_secrets(mut found: Vec<Finding>, secrets: &[String]) -> Vec<Finding> {
-    /// A shorter password is no API key, and may be part of an ordinary word.
+    /// A shorter password can't be an API key and might match part of an ordinary word.
     const SECRET_MIN_BYTES: usize = 8;
     let is_secret = |it: &&String| it.len() >= SECRET_MIN_BYTES && it.as_str() != KEY_PLACEHOLDER;
     for finding in &mut found {

@@ -1,4 +1,4 @@
-//! Tries addresses as a client would, with requests that only read.
+//! Tests addresses the way a client would, using only read requests.
 
 use super::super::import::address::{Endpoint, Login};
 use super::super::import::redis::{Redis, info_field, without_arguments};

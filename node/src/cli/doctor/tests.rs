@@ -20,7 +20,7 @@ fn texts(all: &[&str]) -> Vec<String> {
     all.iter().map(|it| (*it).to_owned()).collect()
 }
 
-/// The answer of a node in a cluster of two.
+/// The response of a node in a two-node cluster.
 fn answer(id: u64) -> Probe {
     let node = |id| NodeListeners {
         node_id: id,

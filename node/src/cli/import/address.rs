@@ -1,4 +1,4 @@
-//! The address of a Redis, as applications write it in `REDIS_URL`, or of its Sentinels.
+//! Parses the address of a Redis server, in the `REDIS_URL` format, or of its Sentinels.
 
 use super::super::error::CliError;
 use crate::cli::terminal::show::clean;

@@ -1,5 +1,5 @@
-//! Finds the masters of a Redis Cluster. Gossip lags, so only a master's own line in `CLUSTER NODES`
-//! says which slots it has.
+//! Discovers the masters of a Redis Cluster. Because gossip lags, only a master's own line in
+//! `CLUSTER NODES` is authoritative for the slots that it owns.
 
 use super::super::error::CliError;
 use super::address::Endpoint;
@@ -22,8 +22,8 @@ pub(super) struct SlotHolder {
 }
 
 const SLOTS: usize = 16_384;
-/// The masters answer one after the other, so a moving slot may seem to have no owner, or two. They
-/// are asked again for this long.
+/// The masters are queried sequentially, so a migrating slot can appear to have no owner or two
+/// owners. The queries are retried for this long.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 

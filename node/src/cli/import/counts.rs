@@ -1,4 +1,4 @@
-//! What has become of the keys, and its output.
+//! Counts and prints the import result for each key.
 
 use super::super::Console;
 use super::super::error::CliError;

@@ -1,4 +1,4 @@
-//! Which server holds which keys.
+//! Determines which Redis server holds which keys.
 
 use super::super::error::CliError;
 use super::address::Endpoint;
@@ -18,7 +18,7 @@ pub(super) enum Topology {
 
 /// The servers at one moment.
 pub(super) struct SourceLayout {
-    /// The holder of each hash slot. A Redis that is no Cluster has one slot.
+    /// The holder of each hash slot. A standalone Redis is treated as having a single slot.
     pub(super) slots: Vec<Rc<SlotHolder>>,
     /// What the operator must know about these servers.
     pub(super) warning: Option<String>,

@@ -1,7 +1,7 @@
-//! `curfew import`: brings the live sessions of a Redis into the cluster.
+//! `curfew import`: copies active sessions from Redis into the cluster.
 //!
-//! A pass reads all keys of the Redis, and sends what is new or changed to a node. With `--follow`,
-//! passes follow each other while the servers of the application change over.
+//! Each pass reads all matching keys and sends the new or changed ones to a node. With `--follow`,
+//! passes repeat while the application servers switch to Curfew.
 
 pub(super) mod address;
 mod cluster;

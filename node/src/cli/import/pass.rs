@@ -1,4 +1,4 @@
-//! One pass over the keys of the Redis.
+//! A single import pass over the Redis keys.
 
 use super::super::Console;
 use super::super::args::Vanished;
@@ -183,7 +183,7 @@ impl RunningImport {
         }
     }
 
-    /// The session under a key. Counts what is no session.
+    /// Returns the session stored under a key. Values that aren't sessions are only counted.
     fn session(&mut self, key: Vec<u8>, value: SourceValue) -> Option<ImportItem> {
         let token = hash_of_key(&key);
         // A pass may find a key twice. Two values in concurrent batches could arrive in the wrong order.

@@ -1,6 +1,6 @@
-//! One connection to a Redis or a Sentinel. The import sends only commands that change nothing.
+//! A connection to a Redis server or Sentinel. The import sends only read-only commands.
 //!
-//! [`CliError::Refused`] is an error that a retry does not cure.
+//! [`CliError::Refused`] indicates an error that retrying can't fix.
 
 use super::super::error::CliError;
 use super::address::{Endpoint, Login};
@@ -175,7 +175,7 @@ pub(in crate::cli) fn without_arguments(error: &str) -> String {
     clean(error.split(", with args").next().unwrap_or_default())
 }
 
-/// The error for a reply of another form than Redis gives.
+/// The error for a reply that isn't in the format that Redis uses.
 pub(super) fn unexpected(endpoint: &Endpoint, command: &str) -> CliError {
     CliError::Refused(format!(
         "{endpoint} does not respond to {command} like a Redis server; check the address"

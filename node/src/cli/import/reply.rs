@@ -1,4 +1,4 @@
-//! Reads the replies of a Redis (RESP2).
+//! Parses Redis replies (RESP2).
 
 use std::io::{self, BufRead, Read as _};
 
@@ -16,7 +16,7 @@ pub(in crate::cli) enum Reply {
     Text(Vec<u8>),
     Number(i64),
     Nothing,
-    /// A text that is too long to be a session. Holds its length.
+    /// A string that is too long to be a session. Contains its length.
     Long(usize),
     List(Vec<Reply>),
     Error(String),

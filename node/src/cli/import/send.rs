@@ -85,7 +85,8 @@ impl NodeAccess {
         }
     }
 
-    /// Opens the import, and finds out whether the node knows origins. Returns the present position.
+    /// Opens the import and detects whether the node supports origins. Returns the current
+    /// position.
     pub(super) fn open(&mut self, anew: bool) -> Result<String, CliError> {
         let request = ImportRequest {
             anew: anew.then_some(true),
@@ -141,7 +142,7 @@ impl NodeAccess {
         }
     }
 
-    /// The present position in the log of the cluster.
+    /// Returns the current position in the cluster's log.
     pub(super) fn position(&self) -> Result<String, CliError> {
         let nothing = self.sender().post(None, vec![], vec![])?;
         Ok(nothing.position)

@@ -14,7 +14,7 @@ pub(super) struct Servers {
     login: Login,
     database: u16,
     tls: Option<Tls>,
-    /// The hostnames that the nodes of a Redis Cluster announce beside their IP addresses.
+    /// The hostnames that Redis Cluster nodes announce in addition to their IP addresses.
     pub(super) hostnames: HashMap<Endpoint, String>,
     open: HashMap<Endpoint, Redis>,
 }

@@ -1,8 +1,8 @@
-//! Lists all keys of the old store, while its slots move and its servers fail over.
+//! Lists all keys in the source store, even while slots migrate and servers fail over.
 //!
-//! `SCAN` returns every key that stays on a server. A key that moves may escape it. So a pass has
-//! rounds: a slot is complete if it has the same holder before and after a round, and the next round
-//! scans the holders of the other slots.
+//! `SCAN` returns every key that stays on a server, but it can miss a key that moves. A pass
+//! therefore consists of rounds. A slot is complete if it has the same holder before and after a
+//! round, and the next round scans the holders of the remaining slots.
 
 use super::super::Console;
 use super::super::error::CliError;

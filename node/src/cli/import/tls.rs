@@ -1,4 +1,4 @@
-//! TLS to a Redis: which certificate the server must show, and which one the import shows.
+//! TLS for Redis connections: server certificate validation and the optional client certificate.
 
 use super::super::args::ImportArgs;
 use super::super::error::CliError;
@@ -52,7 +52,7 @@ impl Tls {
         })
     }
 
-    /// Tries each name that the certificate may have, on a connection of its own.
+    /// Tries each name that the certificate may be valid for, using a new connection each time.
     pub(super) fn connect(
         &self,
         host: &str,

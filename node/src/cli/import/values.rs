@@ -1,4 +1,4 @@
-//! Reads the values under keys, and follows keys that have moved.
+//! Reads the values of keys, following redirects for keys that have moved.
 
 use super::super::error::CliError;
 use super::address::Endpoint;
@@ -12,7 +12,7 @@ use std::slice;
 
 /// How often a key may be redirected.
 const REDIRECTS_MAX: usize = 16;
-/// A hash with this many fields is no session, and is not read.
+/// A hash with this many fields can't be a session, so it isn't read.
 const HASH_FIELDS_MAX: i64 = 10_000;
 
 /// Keys, and what they hold.

@@ -1,4 +1,4 @@
-//! Finds the node that is to become the service, and the settings with which it runs.
+//! Finds the node to convert into a service, and the settings that it runs with.
 
 use super::layout::{DATA_DIR, UNIT};
 use super::moving;

@@ -1,4 +1,5 @@
-//! Plans an installation. The node stops as late as possible: all that can fail without it comes first.
+//! Plans an installation. To minimize downtime, every step that can run while the node is up comes
+//! before the node is stopped.
 
 use super::found::FoundNode;
 use super::layout::{
@@ -30,14 +31,14 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
         ))
     };
     let owner = owner_of(&node.data_dir).map_err(unreadable)?;
-    // The data of a `curfew join` that has failed would form a cluster of its own.
+    // Starting the data left by a failed `curfew join` would form a separate cluster.
     if node.pid.is_none() && !node.is_taken && !belongs_to_cluster(&node.data_dir) {
         return Err(CliError::Refused(format!(
             "the node in {} has not joined a cluster yet: start it manually, and run this command again once it is ready",
             node.data_dir.display()
         )));
     }
-    // A node with an absolute path may have a disk of its own.
+    // An absolute path suggests that the data is on a dedicated disk.
     let is_placed = node
         .settings
         .text("node.data_dir")

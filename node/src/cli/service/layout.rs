@@ -1,4 +1,4 @@
-//! Where the service has its files, and the text of its unit.
+//! The service's file locations and the contents of its systemd unit.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ pub(super) const REPLACED_DATA_DIR: &str = "/var/lib/curfew.replaced";
 pub(super) const UNIT_FILE: &str = "/etc/systemd/system/curfew.service";
 pub(super) const PATHS_FILE: &str = "/etc/systemd/system/curfew.service.d/paths.conf";
 pub(super) const PROGRAM: &str = "/usr/local/bin/curfew";
-/// The program and the unit of the Debian package.
+/// The binary and the unit that the Debian package installs.
 pub(super) const PACKAGE_PROGRAM: &str = "/usr/bin/curfew";
 pub(super) const PACKAGE_UNIT_FILE: &str = "/usr/lib/systemd/system/curfew.service";
 /// The first line of both files for systemd. The package's postinst looks for it too.

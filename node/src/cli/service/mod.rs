@@ -1,8 +1,8 @@
-//! `curfew service install|uninstall`: makes a node that was started by hand a service of systemd, and
-//! undoes that.
+//! `curfew service install|uninstall`: converts a manually started node into a systemd service, and
+//! back.
 //!
-//! `found` finds the node. `install` and `uninstall` plan steps and change nothing. `steps` does each,
-//! and knows how to undo it.
+//! `found` locates the node. `install` and `uninstall` plan the steps without changing anything.
+//! `steps` performs each step and knows how to undo it.
 
 mod found;
 mod install;
@@ -34,7 +34,7 @@ pub(super) fn run(console: &mut Console<'_>, verb: &ServiceVerb) -> Result<(), C
         )));
     }
     if !is_root() {
-        // sudo has a PATH of its own.
+        // sudo uses a different PATH, so print the full path of the binary.
         let program = std::env::current_exe().unwrap_or_default().into_os_string();
         let words = std::iter::once(program).chain(std::env::args_os().skip(1));
         let words: Vec<_> = words.map(|it| quoted(&it.to_string_lossy())).collect();
@@ -91,7 +91,8 @@ fn carry_out(console: &mut Console<'_>, plan: &Plan, args: &PlanArgs) -> Result<
     let Err(why) = steps.try_for_each(|step| step.run(console, &mut undo)) else {
         return console.print(&plan.result);
     };
-    // After a failure, a further step could delete the settings of data that is still there.
+    // Stop at the first failure, because a later undo step could delete the settings for data that
+    // hasn't been moved back.
     let undone = undo
         .iter()
         .rev()

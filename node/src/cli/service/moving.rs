@@ -1,8 +1,9 @@
-//! Moves a data directory. At no moment could a node start on each of two copies, and after a kill
-//! [`recover`] gives one of them its header back.
+//! Moves a data directory. At no point can both copies be used to start a node, and if the process
+//! is killed, [`recover`] restores the header of one of them.
 //!
-//! Between file systems, the steps are: copy all, with the header as `FORMAT.moving`; rename the old
-//! header to `FORMAT.moved`; rename the new one; delete the old files.
+//! A move between file systems has these steps: copy everything, with the header named
+//! `FORMAT.moving`; rename the old header to `FORMAT.moved`; rename the new header; delete the old
+//! files.
 
 use crate::cli::files::{remove, rename};
 use std::ffi::OsString;

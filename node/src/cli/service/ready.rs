@@ -1,4 +1,4 @@
-//! Waits for a node: until its process has ended, or until the service serves.
+//! Waits for a node's process to exit, or for the service to become ready.
 
 use super::layout::UNIT;
 use super::system::{self, data_dir_of, property};

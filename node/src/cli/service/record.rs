@@ -1,4 +1,4 @@
-//! Where the node of the service came from. `uninstall` and a repeated `install` read that.
+//! Records where the service's node came from, for `uninstall` and for a repeated `install`.
 
 use crate::cli::files::OwnerIds;
 use serde::{Deserialize, Serialize};

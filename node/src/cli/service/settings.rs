@@ -1,4 +1,5 @@
-//! Plans the settings of the service: one file, and copies of the files and secrets that it names.
+//! Plans the service's configuration: one file, plus copies of the files and secrets that it
+//! references.
 
 use super::found::FoundNode;
 use super::layout::SETTINGS_FOLDER;

@@ -1,4 +1,4 @@
-//! The steps of an installation or its removal. Each one first notes the steps that undo it.
+//! The steps of an installation or removal. Each step records how to undo it.
 
 use super::layout::{DATA_DIR, UNIT, USER};
 use super::{moving, ready, system};

@@ -1,4 +1,4 @@
-//! Asks the system: its programs for users and services, and its list of processes.
+//! Queries the operating system for users, services, and processes.
 
 use super::layout::{UNIT, USER};
 use crate::cli::files::OwnerIds;

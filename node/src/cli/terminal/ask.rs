@@ -1,4 +1,4 @@
-//! Asks the user on the terminal: to confirm a command that cannot be undone, or to type a secret.
+//! Prompts the user to confirm an irreversible command or to enter a secret.
 
 use crate::cli::Console;
 use crate::cli::error::CliError;

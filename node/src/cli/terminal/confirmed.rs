@@ -1,12 +1,12 @@
-//! Prints the result of `--confirm everywhere`: who acknowledged, whose lease had to expire, and
-//! which verifiers have no bound.
+//! Prints the result of `--confirm everywhere`: which nodes and verifiers acknowledged, whose
+//! leases had to expire, and which verifiers are unbounded.
 
 use super::show::{clean, word};
 use crate::cli::Console;
 use crate::cli::error::CliError;
 use curfew_http::types::{Confirmation, Unbounded, WaitedFor};
 
-/// Prints the `confirmed` member of a response, if there is one.
+/// Prints the `confirmed` field of a response, if there is one.
 pub(crate) fn show(
     console: &mut Console<'_>,
     confirmed: Option<&Confirmation>,

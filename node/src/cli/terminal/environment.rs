@@ -1,7 +1,8 @@
-//! Shows the connection of an application as a file of environment variables, and saves its CA.
+//! Prints an application's connection settings as environment variables, and saves its CA
+//! certificate.
 //!
-//! Shells, Node.js, Docker, python-dotenv and systemd each have their own rules for such a file. A
-//! line `NAME=value` without quotes and without special characters is what they all read alike.
+//! Shells, Node.js, Docker, python-dotenv, and systemd all parse environment files differently. The
+//! only format that they agree on is `NAME=value` without quotes or special characters.
 
 use super::show;
 use curfew_crypto::secret::hex;

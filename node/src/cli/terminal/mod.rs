@@ -1,4 +1,4 @@
-//! What commands print and ask.
+//! Terminal output and prompts.
 
 pub(crate) mod ask;
 pub(crate) mod confirmed;

@@ -1,7 +1,8 @@
-//! Replaces the characters that a reader cannot see by escapes such as `<U+202E>`. They could move
-//! the cursor of a terminal, turn the direction of a line, or make two user ids look the same.
+//! Replaces invisible characters with escapes such as `<U+202E>`. Otherwise, they could move the
+//! terminal's cursor, reverse the direction of a line, or make two user IDs look identical.
 //!
-//! The console has the same rule in `visible.js`. `node/tests/visible.json` has the cases for both.
+//! The console applies the same rule in `visible.js`. `node/tests/visible.json` contains the test
+//! cases for both.
 
 use icu_properties::props::{
     DefaultIgnorableCodePoint, EmojiModifier, ExtendedPictographic, GeneralCategory,
@@ -16,7 +17,7 @@ const FLAGS: [&str; 3] = [
     "\u{1f3f4}\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}",
 ];
 
-/// Escapes a text that may be a part of a line.
+/// Escapes a string that may be part of a longer line.
 pub(crate) fn text(text: &str) -> String {
     escape(text, false)
 }

@@ -1,4 +1,4 @@
-// Reads the story from the demo again and again, and sends the visitor's actions to it.
+// Polls the demo for its state and sends the user's actions to it.
 
 import { ENDED, nextStep } from './guide.js';
 import { showConsoleLink, showWaysOn } from './next.js';

@@ -1,4 +1,4 @@
-// Decides from the state of the story what the page says, and what its main button does.
+// Chooses the page's text and its main button's action, based on the state of the demo.
 //
 // A step has a `title` and a `text`, the `label` of the button, and the `paths` that the button requests.
 // `chapter` is its place in the header.

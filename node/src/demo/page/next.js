@@ -1,4 +1,5 @@
-// The end of the page: the programs for the visitor's application, and the way into the console.
+// The last section of the page: sample code for the user's application, and the link to the
+// console.
 
 import { LOGIN, works } from './guide.js';
 import { WAYS } from './programs.js';
@@ -19,7 +20,8 @@ export async function showWaysOn(act) {
   byId('key').onfocus = () => byId('key').select();
   byId('console').onclick = () => {
     copy(key, 'The API key');
-    // The story ends with a logout. The visitor needs a session to end in the console.
+    // The walkthrough ends with a logout, so log in again to have a session to revoke in the
+    // console.
     act(LOGIN.paths);
   };
   byId('copy-program').onclick = () => copy(byId('program').textContent, 'The code');

@@ -1,4 +1,4 @@
-// Shows the story. Elements stay in place and only change, so the focus and a selection stay too.
+// Renders the demo's state. Elements are updated in place to preserve the focus and any selection.
 
 import { FAULTS, isGone, works } from './guide.js';
 
