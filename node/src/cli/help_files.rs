@@ -2,22 +2,21 @@
 //! definitions as `--help`.
 
 use super::Console;
-use super::args::Args;
+use super::args::help;
 use super::error::CliError;
-use clap::CommandFactory as _;
 use clap_complete::Shell;
 use std::path::Path;
 
 pub(super) fn completions(console: &mut Console<'_>, shell: Shell) -> Result<(), CliError> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Args::command(), "curfew", &mut script);
+    clap_complete::generate(shell, &mut help::command(), "curfew", &mut script);
     console.print(&String::from_utf8_lossy(&script))
 }
 
 /// Writes one page for each command into `folder`.
 pub(super) fn man(folder: &Path) -> Result<(), CliError> {
     let written = std::fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(Args::command(), folder));
+        .and_then(|()| clap_mangen::generate_to(help::command(), folder));
     written.map_err(|error| {
         CliError::Failed(format!(
             "cannot write the man pages to {}: {error}",
@@ -73,7 +72,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("share/man1");
         man(&folder).unwrap();
-        let commands = commands(&Args::command(), "");
+        let commands = commands(&help::command(), "");
         for name in commands.keys() {
             let page =
                 std::fs::read_to_string(folder.join(format!("{}.1", name.replace(' ', "-"))))
@@ -94,7 +93,7 @@ mod tests {
 
     #[test]
     fn completions_name_every_command() {
-        let names: Vec<String> = commands(&Args::command(), "")
+        let names: Vec<String> = commands(&help::command(), "")
             .into_values()
             .flatten()
             .collect();
@@ -112,7 +111,7 @@ mod tests {
                 _curfew curfew "" "${command##* }"
                 echo "$command: ${COMPREPLY[*]}"
             done"#;
-        let commands = commands(&Args::command(), "");
+        let commands = commands(&help::command(), "");
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ask.bash");
         std::fs::write(&file, script(Shell::Bash) + ask).unwrap();

@@ -30,8 +30,7 @@ mod session;
 pub(crate) mod terminal;
 mod verifier;
 
-use args::{Args, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs};
-use clap::Parser as _;
+use args::{ClusterArgs, ClusterVerb, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs, help};
 use curfew_server::boot::serve::Launch;
 use curfew_server::config::{Config, Flags};
 use curfew_telemetry::FlushOnDrop;
@@ -70,7 +69,7 @@ fn run_on(
     let begins_with_flag = args
         .get(1)
         .is_some_and(|arg| arg.as_encoded_bytes().starts_with(b"-"));
-    let args = match Args::try_parse_from(&args) {
+    let args = match help::parse(&args) {
         Ok(args) => args,
         Err(error) => return usage(console, &error, errors),
     };
@@ -102,6 +101,10 @@ fn run_on(
         Some(CurfewCommand::Health(args)) => health::run(console, &args),
         Some(CurfewCommand::Doctor(args)) => doctor::run(console, &args),
         Some(CurfewCommand::Cluster(args)) => admin::cluster::run(console, args),
+        Some(CurfewCommand::Status { target, watch }) => {
+            let verb = ClusterVerb::Status { watch };
+            admin::cluster::run(console, ClusterArgs { target, verb })
+        }
         Some(CurfewCommand::Session(args)) => session::run(console, args),
         Some(CurfewCommand::Import(args)) => import::run(console, &args),
         Some(CurfewCommand::Revocations(args)) => revocations::run(console, args),
@@ -120,6 +123,7 @@ fn run_on(
         Some(CurfewCommand::Bench(args)) => bench::run(console, args),
         Some(CurfewCommand::Completions { shell }) => help_files::completions(console, shell),
         Some(CurfewCommand::Man { out }) => help_files::man(&out),
+        Some(CurfewCommand::Version) => console.print(&help::command().render_version()),
     };
     finish(console, done, errors)
 }
@@ -141,7 +145,9 @@ fn error_format(args: &[OsString]) -> ErrorFormat {
                 ..Flags::default()
             }))
         }
-        "verifier" if value_of("--log-format", &args) == Some("json") => ErrorFormat::LogEvent,
+        "verifier" | "verifiers" if value_of("--log-format", &args) == Some("json") => {
+            ErrorFormat::LogEvent
+        }
         // For `bench`, --json takes a file name.
         "bench" => ErrorFormat::Text,
         _ if args.contains(&"--json") => ErrorFormat::Json,

@@ -284,6 +284,14 @@ fn help_goes_to_standard_output() {
 }
 
 #[test]
+fn version_command_matches_the_flag() {
+    let ran = curfew(&["version"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(ran.out, format!("curfew {}\n", curfew_server::VERSION));
+    assert_eq!(ran.out, curfew(&["--version"]).out);
+}
+
+#[test]
 fn health_is_good_only_if_node_is_ready() {
     for (status, body, code, expected) in [
         (
@@ -719,7 +727,11 @@ fn only_a_failure_ends_status_with_1() {
         let mut status = cluster_status();
         status["findings"] = json!([{"name": "of_a_later_release", "level": level, "summary": "", "title": "It is so",
             "effect": "", "remedy": ["Do that."]}]);
-        for command in [&["cluster", "status"][..], &["cluster", "status", "--json"]] {
+        for command in [
+            &["cluster", "status"][..],
+            &["cluster", "status", "--json"],
+            &["status"],
+        ] {
             let (url, _) = server(vec![answer(200, &status)]);
             let ran = KeyFileDir::new().run(&url, command, "");
             assert_eq!((ran.code, ran.err.as_str()), (code, ""), "{ran:?}");

@@ -4,25 +4,33 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CaVerb {
-    /// Show the CAs with their states, expiry and fingerprints
+    /// Show each CA's state, expiration time, and fingerprint
     Show {
         /// Print only the certificate that clients should trust
         #[arg(long, conflicts_with = "json")]
         pem: bool,
     },
-    /// Add the next CA; from now on clients connect with the old file and with the new one
+    /// Add the next CA
+    ///
+    /// After this step, clients can connect with either the old or the new CA file.
     Add,
-    /// Let the next CA sign the certificates of the nodes; both files go on working
+    /// Start issuing node certificates from the next CA
+    ///
+    /// Both the old and the new CA file continue to work.
     Activate,
-    /// Retire the previous CA; clients that have only the old file cannot connect any more
+    /// Retire the previous CA
+    ///
+    /// Clients that have only the old CA file can no longer connect.
     Retire {
-        /// Do not ask for confirmation
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
-    /// Replace the CA at once, if its key cannot be decrypted; every client needs the new file
+    /// Replace the CA immediately if its key can't be decrypted
+    ///
+    /// Every client needs the new CA file before it can connect again.
     Reset {
-        /// Do not ask for confirmation
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },

@@ -1,9 +1,11 @@
-//! The command-line arguments (clap). The `///` comments on commands and flags are the texts of
-//! `--help`.
+//! The command-line arguments. clap turns the `///` comments on commands and flags into the
+//! `--help` text: a command's first paragraph is its one-line summary, and the rest appears in its
+//! long help. The `help` module adds the command groups, aliases, and examples.
 
 pub(crate) mod bench_args;
 pub(crate) mod ca_args;
 pub(crate) mod doctor_args;
+pub(super) mod help;
 pub(crate) mod provider_args;
 
 use bench_args::BenchArgs;
@@ -19,12 +21,12 @@ use provider_args::{ProvidersVerb, WebhooksVerb};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Curfew, the highly available session cluster: JWT speed with session-token control.
+/// Curfew is a highly available session service with revocable JWTs.
 #[derive(Debug, Parser)]
 #[command(
     name = "curfew",
     version = curfew_server::VERSION,
-    after_help = "Without a subcommand, curfew serves.\nExit codes: 0 done, 1 refused or failed, 2 wrong usage or configuration."
+    after_help = "Without a command, curfew runs a node, like `curfew serve`.\nRun `curfew help <COMMAND>` for details and examples.\nExit codes: 0 success, 1 failed or rejected, 2 invalid usage or configuration."
 )]
 pub(super) struct Args {
     #[command(flatten)]
@@ -35,108 +37,137 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CurfewCommand {
-    /// Run a node.
+    /// Run a node
     Serve(ServeArgs),
-    /// Join a cluster with an invitation, then run the node; a node that has already joined just
-    /// runs
+    /// Join a cluster with an invitation and run the node
+    ///
+    /// If the node has already joined, the command just runs it.
     Join(JoinArgs),
-    /// Make the node of this directory a service of systemd, or undo that
+    /// Install or uninstall a node as a systemd service
     #[command(subcommand)]
     Service(ServiceVerb),
-    /// Run a verifier beside a service: it verifies JWTs over HTTP without asking a node about each
-    /// one
+    /// Run a sidecar that verifies JWTs for a service
+    ///
+    /// The sidecar verifies JWTs over HTTP without contacting a node for each one.
     Verifier(VerifierArgs),
-    /// Try Curfew on this machine: three nodes, two devices, and a page that shows a logout
+    /// Run an interactive three-node demo on this machine
+    ///
+    /// The demo runs three nodes and serves a web page that shows a logout taking effect on two
+    /// devices.
     Demo(DemoArgs),
-    /// Check the configuration
+    /// Validate a node's configuration
     Config(ConfigArgs),
-    /// Ask a node whether it is ready for requests; for health checks. Needs no API key
+    /// Check whether a node is ready to serve requests
+    ///
+    /// This command is intended for health checks and doesn't require an API key.
     Health(HealthArgs),
-    /// Check the cluster and the way to it, on the machine of a node or of an application, and say
-    /// what to do. Exit code 1 if a check fails
+    /// Diagnose cluster and connectivity problems
+    ///
+    /// Run this command on a node or on an application host. It suggests a fix for each problem and
+    /// exits with status 1 if a check fails.
     Doctor(DoctorArgs),
-    /// Show the cluster, and add, remove and invite nodes
+    /// Inspect the cluster and manage its members
     Cluster(ClusterArgs),
-    /// Start, show, authenticate and end sessions.
+    /// Show the cluster's members, leader, and health
+    ///
+    /// This is a shortcut for `curfew cluster status`. Exits with status 1 if a check fails.
+    Status {
+        #[command(flatten)]
+        target: TargetArgs,
+        /// Refresh every second until you press Ctrl-C
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Create, inspect, authenticate, and revoke sessions
     Session(SessionArgs),
-    /// Import the live sessions of a Redis that a web application uses as its session store; changes
-    /// nothing there. Can be stopped and repeated
+    /// Import active sessions from a Redis session store
+    ///
+    /// The import doesn't modify Redis. You can safely stop it and run it again.
     Import(ImportArgs),
-    /// Follow the revocation feed, or export it for a restore from a backup
+    /// Follow or export the revocation feed
     Revocations(RevocationsArgs),
-    /// Save an encrypted backup of the cluster's state, from any node, while it serves
+    /// Save or check an encrypted backup of the cluster's state
+    ///
+    /// You can take a backup from any node while it continues to serve requests.
     Backup(BackupArgs),
-    /// Create the data directory of a new cluster from a backup; contacts no node. With the directory
-    /// or bucket of the nodes' backups, the sessions stay, except those that have ended. With one
-    /// file, every session ends, since it may have been revoked after the backup
+    /// Create a new cluster's data directory from a backup
+    ///
+    /// This command doesn't contact a node. If you restore from the directory or bucket that holds
+    /// the nodes' backups, sessions stay active unless they have since ended. If you restore from a
+    /// single file, every session is revoked, because any of them may have been revoked after the
+    /// backup.
     Restore(RestoreArgs),
-    /// Repair what a cluster cannot repair by itself
+    /// Recover from quorum loss or an incorrect cluster time
     Recover(RecoverArgs),
-    /// List, rotate and withdraw the keys that sign JWTs
+    /// List, rotate, and withdraw JWT signing keys
     Keys(KeysArgs),
-    /// Show and replace the CA that issues the certificates of the nodes
+    /// Show or rotate the CA that issues node certificates
     Ca(CaArgs),
-    /// Create or save a cluster secret, re-encrypt the signing keys under a new one, or replace a
-    /// leaked one
+    /// Generate, save, rotate, or replace the cluster secret
     Secret(SecretArgs),
-    /// Add an application, with an API key that reaches only its own sessions
+    /// Manage applications, each with its own sessions and API key
     Applications(ApplicationsArgs),
-    /// Create, list, rotate and revoke API keys
+    /// Create, list, rotate, and revoke API keys
     ApiKeys(ApiKeysArgs),
-    /// Add a login provider, so that a logout there ends the sessions here
+    /// Manage identity providers whose logouts revoke sessions
     Providers(ProvidersArgs),
-    /// Add and test webhooks, which tell other systems of each revocation
+    /// Manage webhooks that notify other systems of revocations
     Webhooks(WebhooksArgs),
-    /// Show and change the policy: lifetimes, limits, JWT settings
+    /// Show or change session lifetimes, limits, and JWT settings
     Policy(PolicyArgs),
-    /// Show, export and verify the audit log: who called what, from where, and with which result
+    /// List, export, and verify the audit log
+    ///
+    /// The audit log records who made each call, where it came from, and its result.
     Audit(AuditArgs),
-    /// Measure how soon revocations take effect in a cluster
+    /// Measure how quickly revocations take effect
     Bench(BenchArgs),
-    /// Print a script with which a shell completes the commands and flags of curfew
+    /// Print a shell completion script
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
-    /// Write the man pages of curfew
+    /// Generate man pages
     Man {
-        /// Directory for the pages, such as /usr/local/share/man/man1; the command creates it
+        /// Output directory, such as /usr/local/share/man/man1. Created if it doesn't exist
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
+    /// Print the version
+    Version,
 }
 
-/// The sources of a node's settings.
+/// The flags that configure a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, ClapArgs)]
 pub(super) struct ServeArgs {
-    /// Configuration file (TOML); configs/reference.toml documents every setting. A single node
-    /// needs none [default: CURFEW_CONFIG; except for serve and join, else /etc/curfew/curfew.toml]
+    /// TOML configuration file; see configs/reference.toml for all settings. Optional for a single
+    /// node [default: CURFEW_CONFIG; commands other than serve and join fall back to
+    /// /etc/curfew/curfew.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Data directory of the node; overrides node.data_dir [default: ./curfew-data]
+    /// Data directory. Overrides node.data_dir [default: ./curfew-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Address at which other nodes reach this machine, such as 10.0.0.1; overrides node.advertise.
-    /// By default, only this machine can reach the node
+    /// Address that other nodes use to reach this machine, such as 10.0.0.1. Overrides
+    /// node.advertise. By default, the node is reachable only from this machine
     #[arg(long, value_name = "ADDRESS")]
     advertise: Option<String>,
-    /// Addresses of other members, such as 10.0.0.2,10.0.0.3; overrides cluster.join. A node needs
-    /// them to find its cluster if the addresses of most machines have changed
+    /// Addresses of other members, such as 10.0.0.2,10.0.0.3. Overrides cluster.join. A node needs
+    /// these to find its cluster after most members have changed addresses
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     members: Vec<String>,
-    /// Speak TLS with certificates from the cluster's own CA, and serve other machines at
-    /// --advertise; overrides node.tls. Nodes that join inherit it. The node keeps it until you start
-    /// it with --tls=false
+    /// Enable TLS with certificates from the cluster's CA, and accept remote clients at the
+    /// --advertise address. Overrides node.tls. Joining nodes inherit this setting, and it persists
+    /// until you pass --tls=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     tls: Option<bool>,
-    /// Serve Redis clients on port 7406, with a Sentinel on 7407; overrides node.redis. Nodes that
-    /// join inherit it. The node keeps it until you start it with --redis=false
+    /// Enable the Redis-compatible endpoint on port 7406 and its Sentinel on port 7407. Overrides
+    /// node.redis. Joining nodes inherit this setting, and it persists until you pass --redis=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     redis: Option<bool>,
 }
 
 impl ServeArgs {
-    /// The settings of a file.
+    /// Returns flags that specify only a configuration file.
     pub(super) fn of_file(file: PathBuf) -> Self {
         Self {
             config: Some(file),
@@ -163,7 +194,7 @@ impl ServeArgs {
         }
     }
 
-    /// These flags for a command that works on the node of this machine, and does not run it.
+    /// Resolves these flags for a command that operates on the local node without running it.
     pub(super) fn of_local_node(&self) -> Result<Self, ConfigError> {
         Ok(Self {
             config: self.flags().for_local_node()?.config,
@@ -171,12 +202,12 @@ impl ServeArgs {
         })
     }
 
-    /// The settings of that node.
+    /// Loads the local node's configuration.
     pub(super) fn load_local(&self) -> Result<Config, ConfigError> {
         Config::load(&self.of_local_node()?.flags())
     }
 
-    /// These flags as a user types them in a shell, each with a space before it.
+    /// Formats these flags as shell arguments, each preceded by a space.
     pub(super) fn typed(&self) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let members = Some(self.members.join(",")).filter(|members| !members.is_empty());
@@ -197,7 +228,7 @@ impl ServeArgs {
     }
 }
 
-/// A text as one word of a shell.
+/// Quotes a string, if necessary, so that a shell reads it as one word.
 pub(super) fn quoted(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:[],=".contains(&byte);
     if text.bytes().all(is_plain) {
@@ -209,13 +240,13 @@ pub(super) fn quoted(text: &str) -> String {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct DemoArgs {
-    /// Port of the page; the demo uses the next port too
+    /// Port for the demo page. The demo also uses the next port
     #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..=65534))]
     pub(super) port: u16,
-    /// Run a node of the demo, with the settings in this file, until standard input ends
+    /// Run a demo node with this configuration file until standard input is closed
     #[arg(long, hide = true, value_name = "FILE")]
     pub(super) node: Option<PathBuf>,
-    /// The ports on this machine through which that node reaches node 1, 2 and 3
+    /// Local ports through which the demo node reaches nodes 1, 2, and 3
     #[arg(
         long,
         hide = true,
@@ -230,20 +261,25 @@ pub(super) struct DemoArgs {
 pub(super) struct JoinArgs {
     #[command(flatten)]
     pub(super) serve: ServeArgs,
-    /// File with the invitation; - reads standard input [default: CURFEW_INVITATION, else a prompt]
+    /// File containing the invitation, or - for standard input [default: CURFEW_INVITATION, or an
+    /// interactive prompt]
     #[arg(long, value_name = "FILE")]
     pub(super) invitation_file: Option<PathBuf>,
-    /// Always refused: other users of the machine can read arguments.
+    /// Always rejected, because other users on the machine can see command-line arguments.
     #[arg(hide = true)]
     pub(super) invitation: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ServiceVerb {
-    /// Take the node of this directory, with its data and settings, and let systemd run it from each
-    /// boot on. Shows the steps first, and can be repeated. Needs root
+    /// Convert the node in this directory into a systemd service
+    ///
+    /// The service takes over the node's data and settings and starts at boot. The command lists
+    /// its steps before it performs them, and it is safe to run again. Requires root.
     Install(InstallArgs),
-    /// Stop the service, and put the node's data back where it was. Needs root
+    /// Remove the service and move the node's data back
+    ///
+    /// Stops the service and returns the data to its original location. Requires root.
     Uninstall(PlanArgs),
 }
 
@@ -251,14 +287,16 @@ pub(super) enum ServiceVerb {
 pub(super) struct InstallArgs {
     #[command(flatten)]
     pub(super) serve: ServeArgs,
-    /// Directory on another disk, or s3://bucket/prefix, for backups that keep the sessions; sets
-    /// backup.directory. A bucket needs the usual AWS_ variables
-    #[arg(long, value_name = "PLACE")]
+    /// Backup destination that allows a restore to keep sessions: a directory on another disk, or
+    /// s3://bucket/prefix. Sets backup.directory. A bucket requires the standard AWS_ environment
+    /// variables
+    #[arg(long, value_name = "DESTINATION")]
     pub(super) backup: Option<String>,
-    /// If the service has another node already, move its data to /var/lib/curfew.replaced
+    /// If the service already runs a different node, move that node's data to
+    /// /var/lib/curfew.replaced
     #[arg(long)]
     pub(super) replace: bool,
-    /// Take the one node that root or the caller of sudo runs on this machine, if there is one
+    /// Convert the only node that root or the sudo user is running on this machine, if any
     #[arg(long, hide = true)]
     pub(super) from_package: bool,
     #[command(flatten)]
@@ -267,44 +305,42 @@ pub(super) struct InstallArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct PlanArgs {
-    /// Only show the steps
+    /// List the steps without performing them
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not ask for confirmation; without a terminal the command never asks
+    /// Skip the confirmation prompt, which appears only in a terminal
     #[arg(long)]
     pub(super) yes: bool,
 }
 
-/// The address of the cluster, and the credentials for it.
+/// The flags that select a node and the credentials to use with it.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TargetArgs {
-    /// URL of a node's api listener; `revocations follow` accepts several and switches when one
-    /// fails [default: CURFEW_URL, else the node on this machine]
+    /// URL of a node's api listener. `revocations follow` accepts several and fails over between
+    /// them [default: CURFEW_URL, or the local node]
     #[arg(long, global = true, value_name = "URL")]
     pub(super) url: Vec<String>,
-    /// URL of a node's admin listener [default: CURFEW_ADMIN_URL, else the node on this machine]
+    /// URL of a node's admin listener [default: CURFEW_ADMIN_URL, or the local node]
     #[arg(long, global = true, value_name = "URL")]
     pub(super) admin_url: Option<String>,
-    /// File with the API key [default: CURFEW_API_KEY, else the root API key of the node on this
-    /// machine]
+    /// File containing the API key [default: CURFEW_API_KEY, or the local node's root API key]
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
-    /// PEM file with the certificate of your own CA, for https [default: CURFEW_CA_FILE, else the
-    /// CAs that the system trusts]
+    /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the
+    /// system trust store]
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) ca_file: Option<PathBuf>,
-    /// Configuration file of the node on this machine, which says where it listens [default:
-    /// CURFEW_CONFIG, else
+    /// Configuration file of the local node, used to find its addresses [default: CURFEW_CONFIG, or
     /// /etc/curfew/curfew.toml if it exists]
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Print the response unchanged (JSON); errors are JSON too, on standard error
+    /// Print the raw JSON response, and print errors as JSON on standard error
     #[arg(long, global = true)]
     pub(super) json: bool,
 }
 
 impl TargetArgs {
-    /// Whether any flag is set that names a node or changes the output.
+    /// Whether any connection or output flag other than `--config` is set.
     pub(super) fn is_named(&self) -> bool {
         !self.url.is_empty()
             || self.admin_url.is_some()
@@ -318,114 +354,115 @@ impl TargetArgs {
 pub(super) struct ImportArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Address of the Redis or of any node of a Redis Cluster, such as redis://user@old-server:6379/0,
-    /// or of Sentinels, such as redis+sentinel://host-1,host-2/mymaster/0; rediss:// and
-    /// rediss+sentinel:// use TLS
+    /// Address of a Redis server or any Redis Cluster node, such as redis://user@old-server:6379/0,
+    /// or of Sentinels, such as redis+sentinel://host-1,host-2/mymaster/0. Use rediss:// or
+    /// rediss+sentinel:// for TLS
     #[arg(value_name = "REDIS_URL")]
     pub(super) redis: String,
-    /// Which keys are sessions, such as 'sess:*'
+    /// Pattern that matches the session keys, such as 'sess:*'
     #[arg(long = "match", value_name = "PATTERN")]
     pub(super) pattern: String,
-    /// Application that the sessions will belong to, as in its API key [default: the one of the API
-    /// key that this command uses]
+    /// Application that will own the imported sessions [default: the application of this command's
+    /// API key]
     #[arg(long, value_name = "NAME")]
     pub(super) application: Option<String>,
-    /// File with the password of the Redis; - reads standard input [default:
-    /// CURFEW_IMPORT_PASSWORD, else the password in the URL]
+    /// File containing the Redis password, or - for standard input [default:
+    /// CURFEW_IMPORT_PASSWORD, or the password in the URL]
     #[arg(long, value_name = "FILE")]
     pub(super) password_file: Option<PathBuf>,
-    /// PEM file with the certificate of the CA of the Redis, for rediss:// [default: the CAs that the
-    /// system trusts]
+    /// PEM file containing the CA certificate to trust for rediss:// [default: the system trust
+    /// store]
     #[arg(long, value_name = "FILE")]
     pub(super) redis_ca_file: Option<PathBuf>,
-    /// PEM file with a client certificate, for a Redis that asks for one
+    /// PEM file containing a client certificate, if Redis requires one
     #[arg(long, value_name = "FILE", requires = "redis_private_key_file")]
     pub(super) redis_certificate_file: Option<PathBuf>,
-    /// PEM file with the private key of the client certificate
+    /// PEM file containing the client certificate's private key
     #[arg(long, value_name = "FILE", requires = "redis_certificate_file")]
     pub(super) redis_private_key_file: Option<PathBuf>,
-    /// User name for the Sentinels
+    /// Username for the Sentinels
     #[arg(long, value_name = "NAME")]
     pub(super) sentinel_user: Option<String>,
-    /// File with the password of the Sentinels; - reads standard input [default:
+    /// File containing the Sentinel password, or - for standard input [default:
     /// CURFEW_IMPORT_SENTINEL_PASSWORD]
     #[arg(long, value_name = "FILE")]
     pub(super) sentinel_password_file: Option<PathBuf>,
-    /// Start afresh: sessions that were logged out here since an earlier import may come back
+    /// Start over. Sessions that were logged out in Curfew since an earlier import may become
+    /// active again
     #[arg(long)]
     pub(super) anew: bool,
-    /// What to do if most sessions of an earlier run have vanished from the Redis [default: stop]
+    /// What to do if most previously imported sessions have disappeared from Redis [default: stop]
     #[arg(long, value_enum, value_name = "ACTION")]
     pub(super) vanished: Option<Vanished>,
-    /// Continue while the servers of the application change over to Curfew, until no session has
-    /// changed at the Redis for a while
+    /// Keep importing while your application servers switch to Curfew, until no session has changed
+    /// in Redis for --quiet-minutes
     #[arg(long)]
     pub(super) follow: bool,
-    /// With --follow: how many minutes that is
+    /// With --follow, stop after this many minutes without a change
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=10_080))]
     pub(super) quiet_minutes: u64,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(super) enum Vanished {
-    /// The users were logged out there: end their sessions here
+    /// The users were logged out in Redis, so revoke their sessions in Curfew
     End,
-    /// The Redis has lost its data: keep the sessions here
+    /// Redis lost its data, so keep the sessions in Curfew
     Keep,
 }
 
 /// The settings of `curfew verifier`.
 #[derive(Debug, ClapArgs)]
 pub(super) struct VerifierArgs {
-    /// URL of a node's api listener; repeat the flag to let the verifier switch between several
-    /// nodes [default: CURFEW_URL, else the node on this machine]
+    /// URL of a node's api listener. Repeat the flag to enable failover between nodes [default:
+    /// CURFEW_URL, or the local node]
     #[arg(long, visible_alias = "url", value_name = "URL")]
     pub(super) node: Vec<String>,
-    /// File with an API key that has the scope revocations:read, and with --stale ask also
-    /// sessions:read [default: CURFEW_API_KEY, else the root API key of the node on this machine]
+    /// File containing an API key with the revocations:read scope, plus sessions:read for --stale
+    /// ask [default: CURFEW_API_KEY, or the local node's root API key]
     #[arg(long, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
-    /// PEM file with the certificate of your own CA, for nodes behind https [default:
-    /// CURFEW_CA_FILE, else the CAs that the system trusts]
+    /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the
+    /// system trust store]
     #[arg(long, value_name = "FILE")]
     pub(super) ca_file: Option<PathBuf>,
-    /// Configuration file of the node on this machine, which says where it listens [default:
-    /// CURFEW_CONFIG, else
+    /// Configuration file of the local node, used to find its addresses [default: CURFEW_CONFIG, or
     /// /etc/curfew/curfew.toml if it exists]
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Address and port to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7404")]
     pub(super) listen: SocketAddr,
-    /// Allow a --listen address that other machines can reach: they can then send requests, and
-    /// JWTs travel unencrypted
+    /// Allow a --listen address that other machines can reach. Those machines can then send
+    /// requests, and JWTs cross the network unencrypted
     #[arg(long)]
     pub(super) off_loopback: bool,
-    /// Accepted issuer of the JWTs (iss); repeat the flag while the cluster changes its issuer
-    /// [default: CURFEW_ISSUER, else that of a node with node.tls on this machine, else http://127.0.0.1:7400]
+    /// JWT issuer (iss) to accept. Repeat the flag while the cluster is changing its issuer
+    /// [default: CURFEW_ISSUER, then the local node's issuer if it uses node.tls, then
+    /// http://127.0.0.1:7400]
     #[arg(long, value_name = "URL")]
     #[allow(rustdoc::bare_urls, reason = "a terminal shows this text")]
     pub(super) issuer: Vec<String>,
-    /// Required audience of the JWTs (aud) [default: CURFEW_AUDIENCE, else curfew]
+    /// JWT audience (aud) to require [default: CURFEW_AUDIENCE, or curfew]
     #[arg(long, value_name = "NAME")]
     pub(super) audience: Option<String>,
-    /// Accept a JWT for so many seconds after its expiry, 0 to 10
+    /// Seconds to keep accepting a JWT after it expires (0 to 10)
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=10))]
     pub(super) leeway_seconds: u64,
-    /// What to do while the verifier may lack recent revocations: fail_closed refuses with 503, ask
-    /// asks a node about each JWT, accept keeps accepting JWTs for --accept-seconds
+    /// What to do while the verifier may be missing recent revocations: fail_closed responds with
+    /// 503, ask checks each JWT with a node, and accept keeps accepting JWTs for --accept-seconds
     #[arg(long, value_name = "MODE", default_value = "fail_closed", value_parser = ["fail_closed", "ask", "accept"])]
     pub(super) stale: String,
-    /// With --stale accept: how many seconds to keep accepting JWTs, 1 to 86400; a revocation may
-    /// have no effect for as long
+    /// With --stale accept, seconds to keep accepting JWTs (1 to 86400). A revocation can be
+    /// delayed by this long
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) accept_seconds: Option<u64>,
-    /// Cookie with the JWT, for forward-auth requests that have no Authorization: Bearer header
-    /// [default: none]
+    /// Cookie that contains the JWT, for forward-auth requests without an Authorization: Bearer
+    /// header [default: none]
     #[arg(long, value_name = "NAME")]
     pub(super) cookie: Option<String>,
-    /// Log level on standard error: off, error, warn, info, debug or trace; a level per module is
-    /// possible
+    /// Log level: off, error, warn, info, debug, or trace. Per-module levels are also supported.
+    /// Logs are written to standard error
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub(super) log_level: String,
     /// Log format: human (text) or json
@@ -441,11 +478,13 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigVerb {
-    /// Check whether a node could start with these settings; changes nothing
+    /// Check whether a node could start with these settings
+    ///
+    /// This command doesn't make any changes.
     Check {
         #[command(flatten)]
         serve: ServeArgs,
-        /// Print all settings that the node would use (JSON, without secrets)
+        /// Print the effective configuration as JSON, without secrets
         #[arg(long)]
         json: bool,
     },
@@ -453,15 +492,14 @@ pub(super) enum ConfigVerb {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct HealthArgs {
-    /// URL of the node's admin listener [default: CURFEW_ADMIN_URL, else the node on this machine]
+    /// URL of the node's admin listener [default: CURFEW_ADMIN_URL, or the local node]
     #[arg(long, value_name = "URL")]
     pub(super) admin_url: Option<String>,
-    /// PEM file with the certificate of your own CA, for https [default: CURFEW_CA_FILE, else the
-    /// CAs that the system trusts]
+    /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the
+    /// system trust store]
     #[arg(long, value_name = "FILE")]
     pub(super) ca_file: Option<PathBuf>,
-    /// Configuration file of the node on this machine, which says where it listens [default:
-    /// CURFEW_CONFIG, else
+    /// Configuration file of the local node, used to find its addresses [default: CURFEW_CONFIG, or
     /// /etc/curfew/curfew.toml if it exists]
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
@@ -477,93 +515,107 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {
-    /// Show the members, the leader and the verdict, as one node sees them. Exit code 1 if a check
-    /// fails
+    /// Show the cluster's members, leader, and health
+    ///
+    /// The output reflects one node's view of the cluster. Exits with status 1 if a check fails.
     Status {
-        /// Show them again every second, until Ctrl-C
+        /// Refresh every second until you press Ctrl-C
         #[arg(long)]
         watch: bool,
     },
-    /// Create an invitation that lets new nodes join with `curfew join`
+    /// Create an invitation for new nodes to use with `curfew join`
     Invite(InviteArgs),
-    /// List the invitations, or revoke one
+    /// List or revoke invitations
     Invitations {
         #[command(subcommand)]
         verb: Option<InvitationsVerb>,
     },
-    /// Add a node that waits to join (`cluster.join`); it replicates the data but has no vote yet
+    /// Add a waiting node as a learner
+    ///
+    /// The node must be waiting to join through `cluster.join`. It replicates the data but doesn't
+    /// vote until you promote it.
     Add(AddArgs),
-    /// Let an empty node join that waits with its settings, for example after it has lost its disk.
-    /// It gets a new id
+    /// Admit a configured node that has no data
+    ///
+    /// Use this command for a node that is waiting to join with its existing settings, for example
+    /// after it lost its disk. The node is assigned a new ID.
     Admit {
-        /// `node.id` in the settings of the node
+        /// The `node.id` in the node's settings
         node_id: u64,
     },
-    /// Give a vote to a node that has caught up
+    /// Promote a learner that has caught up to a voter
     Promote {
-        /// Id of the node
+        /// Node ID
         node_id: u64,
     },
-    /// Take the vote from a node; it keeps replicating the data
+    /// Demote a voter to a learner
+    ///
+    /// The node continues to replicate the data.
     Demote {
-        /// Id of the node
+        /// Node ID
         node_id: u64,
     },
-    /// Remove a node permanently, and give its vote to a node that has joined
+    /// Permanently replace a node with one that has joined
+    ///
+    /// Removes the old node and transfers its vote to the new one.
     Replace {
-        /// Id of the node to remove
+        /// ID of the node to remove
         old_id: u64,
-        /// Id of the node that replaces it
+        /// ID of the replacement node
         new_id: u64,
-        /// Do not ask for confirmation; without a terminal the command never asks
+        /// Skip the confirmation prompt, which appears only in a terminal
         #[arg(long)]
         yes: bool,
     },
-    /// Remove a node permanently; its id cannot be used again
+    /// Permanently remove a node
+    ///
+    /// The node's ID can't be reused.
     Remove {
-        /// Id of the node
+        /// Node ID
         node_id: u64,
-        /// Do not ask for confirmation; without a terminal the command never asks
+        /// Skip the confirmation prompt, which appears only in a terminal
         #[arg(long)]
         yes: bool,
     },
-    /// Transfer the leadership to another node
+    /// Transfer leadership to another node
     Transfer {
-        /// Id of the next leader [default: the voter with the most complete log]
+        /// ID of the new leader [default: the voter with the most complete log]
         node_id: Option<u64>,
     },
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct InviteArgs {
-    /// How many nodes can join with this invitation
+    /// Number of nodes that can join with this invitation
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=INVITATION_USES_MAX))]
     pub(super) uses: u64,
-    /// Seconds until the invitation expires, at most a week [default: 1800]
+    /// Seconds until the invitation expires, up to one week [default: 1800]
     #[arg(long, value_name = "N")]
     pub(super) expires_in: Option<u64>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum InvitationsVerb {
-    /// Revoke an invitation; nodes that have already joined with it stay members
+    /// Revoke an invitation
+    ///
+    /// Nodes that have already joined with the invitation remain members.
     Revoke {
-        /// Id of the invitation (inv_...)
+        /// Invitation ID (inv_...)
         invitation_id: String,
     },
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct AddArgs {
-    /// Id of the new node (`node.id`); no node of this cluster may have had it before
+    /// ID of the new node (`node.id`). It must never have been used in this cluster
     pub(super) node_id: u64,
-    /// Peer address of the new node, as the other nodes reach it
+    /// Address that other nodes use to reach the new node
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) peer: String,
-    /// API address of the new node, as applications reach it
+    /// Address that applications use to reach the new node
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) api: String,
-    /// Add the node only if its store has this UUID; the waiting node logs it
+    /// Add the node only if its store has this UUID, which the waiting node logs
     #[arg(long, value_name = "UUID")]
     pub(super) store_uuid: Option<String>,
 }
@@ -578,50 +630,57 @@ pub(super) struct SessionArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SessionVerb {
-    /// Start a session for a user who has signed in; prints the session token, which is shown only
-    /// once
+    /// Create a session for a user who has logged in
+    ///
+    /// Prints the session token, which is shown only once.
     Start(StartArgs),
     /// Show a session
     Show {
-        /// Id of the session (ses_...)
+        /// Session ID (ses_...)
         session_id: String,
     },
-    /// List the sessions of a user
+    /// List a user's sessions
     List(ListArgs),
-    /// Authenticate a session by its token or JWT; prints the session and a JWT
+    /// Authenticate a session by its token or JWT
+    ///
+    /// Prints the session and a JWT.
     Authenticate {
         #[command(flatten)]
         credential: CredentialArgs,
-        /// Respect every revocation that was acknowledged before this request, on any node
-        /// (linearizable)
+        /// Use a strict (linearizable) read, which reflects every revocation that any node
+        /// acknowledged before this request
         #[arg(long)]
         strict: bool,
     },
-    /// Explain which rule ended or will end a session, and why its credential is refused
+    /// Explain why a session ended or when it will end
+    ///
+    /// Shows the rule that ended or will end the session, and why its credential is rejected.
     Why(WhyArgs),
-    /// End one session, all sessions of a user or application, or all sessions started before a
-    /// point in time
+    /// Revoke one or more sessions
+    ///
+    /// Revokes a single session, all sessions of a user or an application, or all sessions created
+    /// before a given time.
     Revoke(RevokeArgs),
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct StartArgs {
-    /// Id of the user who owns the session
+    /// ID of the user who owns the session
     pub(super) user_id: String,
-    /// Seconds until the session expires, however active it is [default: from the policy]
+    /// Seconds until the session expires, regardless of activity [default: from the policy]
     #[arg(long, value_name = "N")]
     pub(super) ttl_seconds: Option<u64>,
-    /// End the session after so many seconds without activity [default: from the policy]
+    /// Seconds of inactivity after which the session expires [default: from the policy]
     #[arg(long, value_name = "N")]
     pub(super) idle_timeout_seconds: Option<u64>,
-    /// Audience of the session's JWTs (aud); repeatable [default: that of the API key's
-    /// application, else the cluster's default_audience]
+    /// Audience (aud) of the session's JWTs. Can be repeated [default: the audience of the API
+    /// key's application, or the cluster's default_audience]
     #[arg(long, value_name = "NAME")]
     pub(super) audience: Vec<String>,
-    /// Data that the application stores with the session (a JSON object)
+    /// Application data to store with the session (a JSON object)
     #[arg(long, value_name = "JSON")]
     pub(super) attributes: Option<String>,
-    /// Extra claims for the session's JWTs (a JSON object)
+    /// Custom claims to include in the session's JWTs (a JSON object)
     #[arg(long, value_name = "JSON")]
     pub(super) claims: Option<String>,
     #[command(flatten)]
@@ -631,8 +690,8 @@ pub(super) struct StartArgs {
 /// Flags for retrying a write safely.
 #[derive(Debug, ClapArgs)]
 pub(super) struct AgainArgs {
-    /// Retry safely: requests with the same key are applied only once, whichever node receives them
-    /// (1 to 255 visible ASCII characters)
+    /// Key that makes retries safe. Requests with the same key are applied only once, regardless of
+    /// which node receives them (1 to 255 visible ASCII characters)
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     pub(super) idempotency_key: Option<String>,
 }
@@ -649,41 +708,41 @@ fn idempotency_key(text: &str) -> Result<String, String> {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct ListArgs {
-    /// Id of the user
+    /// User ID
     #[arg(required_unless_present = "user", conflicts_with = "user")]
     user_id: Option<String>,
-    /// The same, written as for `curfew session revoke`
+    /// User ID, as an alternative to the positional argument
     #[arg(long, value_name = "USER_ID")]
     user: Option<String>,
-    /// Include ended sessions, as long as the cluster keeps their records
+    /// Include ended sessions whose records are still retained
     #[arg(long)]
     pub(super) all: bool,
-    /// Maximum number of sessions to list, 1 to 1000
+    /// Maximum number of sessions to list (1 to 1000)
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(super) limit: u64,
-    /// Continue after the previous page, with the cursor that it printed
+    /// Continue from the cursor printed with the previous page
     #[arg(long, value_name = "CURSOR")]
     pub(super) cursor: Option<String>,
 }
 
 impl ListArgs {
-    /// The id of the user. Without one, the command line is refused.
+    /// Returns the user ID. clap rejects a command line that doesn't specify one.
     pub(super) fn user_id(&self) -> &str {
         let given = self.user_id.as_ref().or(self.user.as_ref());
         given.map(String::as_str).unwrap_or_default()
     }
 }
 
-/// A credential from a file or standard input, because other users of the machine can read
-/// arguments.
+/// A credential, read from a file or standard input because other users on the machine can see
+/// command-line arguments.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = false)]
 pub(super) struct CredentialArgs {
-    /// File with the session token, alone or as `curfew session start` printed it; - reads standard
+    /// File containing the session token or the output of `curfew session start`, or - for standard
     /// input
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
-    /// File with the JWT, alone or as `curfew session start` printed it; - reads standard input
+    /// File containing the JWT or the output of `curfew session start`, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(super) jwt_file: Option<PathBuf>,
 }
@@ -697,16 +756,16 @@ pub(super) struct WhyArgs {
     pub(super) audience: Option<String>,
 }
 
-/// A session by its id or by a credential.
+/// Identifies a session by its ID or by a credential.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = false)]
 pub(super) struct NamedArgs {
-    /// Id of the session (ses_...)
+    /// Session ID (ses_...)
     pub(super) session_id: Option<String>,
-    /// File with the session token; - reads standard input
+    /// File containing the session token, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
-    /// File with a JWT of the session; - reads standard input
+    /// File containing one of the session's JWTs, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(super) jwt_file: Option<PathBuf>,
 }
@@ -715,17 +774,17 @@ pub(super) struct NamedArgs {
 pub(super) struct RevokeArgs {
     #[command(flatten)]
     pub(super) which: WhichArgs,
-    /// Keep this session of the user
+    /// With --user, keep this session active
     #[arg(long, value_name = "SESSION_ID", requires = "user")]
     pub(super) except: Option<String>,
-    /// Reason for the revocation; subscribers of the revocation feed see it
+    /// Reason for the revocation, visible to subscribers of the revocation feed
     #[arg(long, value_name = "TEXT")]
     pub(super) reason: Option<String>,
-    /// Only count the sessions that would end; changes nothing
+    /// Count the matching sessions without revoking them
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not ask for confirmation before ending sessions of all users; without a terminal the
-    /// command never asks
+    /// Skip the confirmation prompt for revoking all users' sessions, which appears only in a
+    /// terminal
     #[arg(long)]
     pub(super) yes: bool,
     #[command(flatten)]
@@ -734,12 +793,12 @@ pub(super) struct RevokeArgs {
     pub(super) again: AgainArgs,
 }
 
-/// How far a revocation must have spread before the command returns.
+/// How far a revocation must propagate before the command returns.
 #[derive(Debug, ClapArgs)]
 pub(super) struct ConfirmArgs {
-    /// When to return: quorum when the revocation is durable, everywhere when no node and no
-    /// verifier accepts the session or key any more. If one of them is silent, that takes
-    /// max_staleness and one round trip [default: quorum]
+    /// When to return: quorum returns once the revocation is durable, and everywhere returns once
+    /// no node or verifier accepts the session or key. If a node or verifier doesn't respond,
+    /// everywhere takes max_staleness plus one round trip [default: quorum]
     #[arg(long, value_name = "HOW", value_parser = confirm_level())]
     pub(super) confirm: Option<ConfirmLevel>,
 }
@@ -749,28 +808,28 @@ fn confirm_level() -> impl TypedValueParser<Value = ConfirmLevel> {
         .try_map(|name| serde_json::from_value(name.into()))
 }
 
-/// The sessions to end.
+/// The sessions to revoke.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = true)]
 pub(super) struct WhichArgs {
-    /// Id of the session (ses_...)
+    /// Session ID (ses_...)
     #[arg(conflicts_with_all = ["user", "application", "issued_before", "token_file", "jwt_file"])]
     pub(super) session_id: Option<String>,
-    /// All sessions of this user; with --application, only where its users are. For an id that begins with a
-    /// dash, write --user=-ID
+    /// Revoke all of this user's sessions. With --application, only in that application's user
+    /// group. If the ID starts with a dash, write --user=-ID
     #[arg(long, value_name = "USER_ID", conflicts_with_all = ["token_file", "jwt_file"])]
     pub(super) user: Option<String>,
-    /// All sessions started with the API keys of this application
+    /// Revoke all sessions created with this application's API keys
     #[arg(long, value_name = "NAME", conflicts_with_all = ["issued_before", "token_file", "jwt_file"])]
     pub(super) application: Option<String>,
-    /// Only sessions that started before this time (RFC 3339); without --user, those of all users,
-    /// which also needs the scope admin:write
-    #[arg(long, value_name = "MOMENT", conflicts_with_all = ["token_file", "jwt_file"])]
+    /// Revoke only sessions created before this time (RFC 3339). Without --user, this applies to
+    /// all users and also requires the admin:write scope
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["token_file", "jwt_file"])]
     pub(super) issued_before: Option<Moment>,
-    /// The session whose token is in this file; - reads standard input
+    /// Revoke the session whose token is in this file, or - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "jwt_file")]
     pub(super) token_file: Option<PathBuf>,
-    /// The session whose JWT is in this file; - reads standard input
+    /// Revoke the session whose JWT is in this file, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(super) jwt_file: Option<PathBuf>,
 }
@@ -785,26 +844,31 @@ pub(super) struct RevocationsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RevocationsVerb {
-    /// Print each revocation as it happens; switches to another node when one fails
+    /// Print each revocation as it happens
+    ///
+    /// Fails over to another node if the connection is lost.
     Follow {
-        /// Start after this position, as an earlier run printed it [default: only new revocations]
+        /// Resume after this position, as printed by an earlier run [default: only new revocations]
         #[arg(long, value_name = "POSITION")]
         after: Option<String>,
     },
-    /// Write what ends from now on to a file, until Ctrl-C. With it, `curfew restore` keeps the
-    /// sessions of later backups
+    /// Continuously record ended sessions in a file for use in a restore
+    ///
+    /// Runs until you press Ctrl-C. With this file, `curfew restore` can keep the active sessions
+    /// of backups taken after the export started.
     Export(ExportArgs),
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct ExportArgs {
-    /// File for the export; the command continues an existing one where it ended
+    /// Output file. If the file exists, the export resumes where it left off
     #[arg(long, value_name = "FILE")]
     pub(super) out: PathBuf,
-    /// Begin a new file at this backup instead of now; the backup may be a few minutes old
+    /// Start a new file at this backup's position instead of the current one. The backup can be a
+    /// few minutes old
     #[arg(long, value_name = "BACKUP")]
     pub(super) backup: Option<PathBuf>,
-    /// Write what has ended so far, then stop
+    /// Export everything that has ended so far, then exit
     #[arg(long)]
     pub(super) once: bool,
 }
@@ -827,24 +891,29 @@ pub(super) struct CaArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum KeysVerb {
-    /// List the keys and their states: next, signing, verifying, retired or withdrawn
+    /// List the signing keys and their states
+    ///
+    /// A key's state is next, signing, verifying, retired, or withdrawn.
     List,
-    /// Make the next key sign now; the leader does this automatically once per rotation period
+    /// Start signing with the next key now
+    ///
+    /// The leader also does this automatically once per rotation period.
     Rotate {
-        /// Rotate even if the next key has not been published for its lead time; verifiers that
-        /// have not fetched it yet refuse valid JWTs
+        /// Rotate even if the next key hasn't been published for its full lead time. Verifiers that
+        /// haven't fetched it yet will reject valid JWTs
         #[arg(long)]
         force: bool,
     },
-    /// Withdraw a leaked key: no node accepts its JWTs any more; the sessions continue with their
-    /// session tokens
+    /// Withdraw a leaked key and reject every JWT that it signed
+    ///
+    /// The sessions remain active and can get new JWTs with their session tokens.
     Withdraw {
-        /// Id of the key (kid)
+        /// Key ID (kid)
         kid: String,
-        /// Reason for the withdrawal; subscribers of the revocation feed see it
+        /// Reason for the withdrawal, visible to subscribers of the revocation feed
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Do not ask for confirmation; without a terminal the command never asks
+        /// Skip the confirmation prompt, which appears only in a terminal
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -862,19 +931,27 @@ pub(crate) struct SecretArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretVerb {
-    /// Generate a new cluster secret; contacts no node
+    /// Generate a new cluster secret
+    ///
+    /// This command doesn't contact a node.
     New(NewSecretArgs),
-    /// Copy the cluster secret of the node on this machine to a folder, and move the root API key
-    /// there. A restore needs that secret
+    /// Save the local node's cluster secret and root API key
+    ///
+    /// Copies the cluster secret to a directory and moves the root API key there. You need the
+    /// cluster secret to restore a backup.
     Save {
-        /// The folder; the command creates it
-        #[arg(long, value_name = "FOLDER")]
+        /// Output directory. Created if it doesn't exist
+        #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Encrypt everything that the cluster secret protects under the first secret of the node that
-    /// --admin-url names; refused until every node has that secret
+    /// Re-encrypt stored secrets with a new cluster secret
+    ///
+    /// Re-encrypts everything that the cluster secret protects, using the first secret of the node
+    /// at --admin-url. The command fails unless every node has that secret.
     Rewrap,
-    /// Answer a theft of the cluster's data and secret: end everything that the thief can use
+    /// Replace a compromised cluster secret and revoke exposed credentials
+    ///
+    /// Use this command if an attacker has obtained both the cluster's data and its secret.
     Replace(ReplaceArgs),
 }
 
@@ -904,32 +981,39 @@ pub(crate) struct ApplicationsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ApplicationsVerb {
-    /// Add an application with its own sessions, user ids and audience, and print its environment
-    /// variables; its API key is shown only once
+    /// Add an application and print its environment variables
+    ///
+    /// The application gets its own sessions, user IDs, and audience. Its API key is shown only
+    /// once.
     Add(AddApplicationArgs),
     /// List the applications
     List,
-    /// Show an application, the API keys that reach it, and its environment variables without the key
+    /// Show an application and its environment variables
+    ///
+    /// Also lists the API keys that can access the application. The variables don't include the API
+    /// key.
     Show {
-        /// Name of the application
+        /// Application name
         name: String,
     },
-    /// Show the keys and field names in an application's stored sessions; set which fields name the user
-    /// and the device, and which keys are no sessions
+    /// Show or configure how stored sessions are interpreted
+    ///
+    /// Shows the keys and field names in an application's stored sessions. Use the flags to specify
+    /// which fields identify the user and the device, and which keys aren't sessions.
     Fields(FieldsArgs),
     /// Remove an application that has no API keys and no active sessions
     Remove {
-        /// Name of the application
+        /// Application name
         name: String,
     },
 }
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct FieldsArgs {
-    /// Name of the application
+    /// Application name
     pub(super) name: String,
-    /// Path of the user's id, such as userId or passport.user.id; repeat it for further ones. Replaces
-    /// the earlier paths, also in the sessions that are stored already
+    /// Path of the user ID, such as userId or passport.user.id. Can be repeated. Replaces the
+    /// previous paths, including for sessions that are already stored
     #[arg(long, value_name = "PATH")]
     pub(super) user: Vec<String>,
     /// Path of the browser's User-Agent
@@ -938,7 +1022,7 @@ pub(crate) struct FieldsArgs {
     /// Path of the browser's IP address
     #[arg(long, value_name = "PATH")]
     pub(super) address: Vec<String>,
-    /// Remove the paths that this command does not set
+    /// Remove any paths that this command doesn't set
     #[arg(long)]
     pub(super) clear: bool,
     #[command(flatten)]
@@ -947,41 +1031,46 @@ pub(crate) struct FieldsArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct KeyRuleArgs {
-    /// Pattern of keys that are no sessions, such as 'lock:*'; repeat it for further ones. Replaces the
-    /// earlier patterns and exceptions, also for the keys that are stored already
+    /// Pattern that matches non-session keys, such as 'lock:*'. Can be repeated. Replaces the
+    /// previous patterns and exceptions, including for keys that are already stored
     #[arg(long, value_name = "PATTERN")]
     pub(super) plain: Vec<String>,
-    /// Pattern of keys that are sessions although --plain matches them
+    /// Pattern of keys that are sessions even though they match --plain
     #[arg(long, value_name = "PATTERN", requires = "plain")]
     pub(super) except: Vec<String>,
     /// Remove all patterns, so that every key is a session
     #[arg(long, conflicts_with = "plain")]
     pub(super) clear_plain: bool,
-    /// The sessions with a user that --plain matches are logins: end them, and keep no value
+    /// Treat sessions that match --plain and have a user as logins: revoke them and discard their
+    /// values
     #[arg(long, requires = "plain")]
     pub(super) end_logins: bool,
-    /// How many MiB the plain values may have; 64 at first
+    /// Storage quota for non-session keys in MiB (initially 64)
     #[arg(long, value_name = "N")]
     pub(super) quota_mib: Option<u32>,
-    /// The application gives each login a new session id; =false switches that off
+    /// Declare that the application assigns a new session ID at each login. Use =false to turn this
+    /// off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(super) new_key_at_login: Option<bool>,
-    /// Do not ask before logins become plain values, or plain values become sessions
+    /// Skip the confirmation prompt when logins become non-session keys or non-session keys become
+    /// sessions
     #[arg(long)]
     pub(super) yes: bool,
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct AddApplicationArgs {
-    /// Name of the application; its sessions have it as client_id
+    /// Application name, which becomes the client_id of its sessions
     pub(super) name: String,
-    /// The audience of its JWTs [default: the name]
+    /// Audience of the application's JWTs [default: the application name]
     #[arg(long)]
     pub(super) audience: Option<String>,
-    /// An application in which a user id means the same person; a logout everywhere then covers both
+    /// Existing application in which the same user ID refers to the same person. Logging a user out
+    /// everywhere then covers both applications
     #[arg(long, value_name = "APPLICATION")]
     pub(super) share_users_with: Option<String>,
-    /// The application gives each login a new session id; only for the redis listener
+    /// Declare that the application assigns a new session ID at each login. Applies only to the
+    /// Redis-compatible endpoint
     #[arg(long)]
     pub(super) new_key_at_login: bool,
     #[command(flatten)]
@@ -998,22 +1087,29 @@ pub(crate) struct ApiKeysArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ApiKeysVerb {
-    /// Create an API key; it is shown only once
+    /// Create an API key
+    ///
+    /// The key is shown only once.
     Create(CreateKeyArgs),
     /// List the API keys, without their secrets
     List(ListKeysArgs),
-    /// Give an API key a new secret, which is shown only once. To rotate the key that this command
-    /// itself uses, set --overlap-seconds: if the response is lost, you need the old secret to try
-    /// again
+    /// Generate a new secret for an API key
+    ///
+    /// The new secret is shown only once. To rotate the key that this command authenticates with,
+    /// set --overlap-seconds, because you need the old secret to retry if the response is lost.
     Rotate(RotateKeyArgs),
-    /// Revoke an API key permanently; a node that is behind may accept it for up to max_staleness
-    /// (2 s) longer
+    /// Permanently revoke an API key
+    ///
+    /// A lagging node may continue to accept the key for up to max_staleness (2 seconds by
+    /// default).
     Revoke {
-        /// Id (key_...) or name of the API key
+        /// ID (key_...) or name of the API key
         #[arg(value_name = "ID|NAME")]
         which: String,
     },
-    /// Replace a lost root API key; needs the data directory of a node
+    /// Replace a lost root API key
+    ///
+    /// Requires access to a node's data directory.
     ResetRoot(ServeArgs),
 }
 
@@ -1029,18 +1125,21 @@ pub(crate) struct PolicyArgs {
 pub(super) enum PolicyVerb {
     /// Show the current policy
     Get,
-    /// Explain the settings of the policy, with their units and bounds
+    /// Describe each policy setting, with its unit and allowed range
     Settings,
-    /// Change settings of the policy; the others stay as they are
+    /// Change one or more policy settings
+    ///
+    /// Settings that you don't specify keep their current values.
     Set {
         #[command(flatten)]
         change: ChangeArgs,
-        /// Change the policy only if it still has this version
+        /// Apply the change only if the policy is still at this version
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
     },
-    /// Show what `set` would change, without changing it. Exit code 1: something would change; 2:
-    /// the comparison failed
+    /// Preview the changes that `set` would make
+    ///
+    /// Exits with status 1 if a setting would change, and with status 2 if the comparison fails.
     Diff {
         #[command(flatten)]
         change: ChangeArgs,
@@ -1057,43 +1156,46 @@ pub(crate) struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AuditVerb {
-    /// List the newest entries, the latest last
+    /// List the most recent entries in chronological order
     List {
-        /// Maximum number of entries to list, 1 to 1000
+        /// Maximum number of entries to list (1 to 1000)
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1000))]
         limit: u64,
-        /// List the entries after this index instead of the newest ones
+        /// List the entries after this index instead of the most recent ones
         #[arg(long, value_name = "INDEX")]
         after: Option<u64>,
-        /// Only the calls with the API key of this name; - stands for calls without a known key
+        /// List only calls made with the API key of this name, or - for calls without a known key
         #[arg(long, value_name = "NAME")]
         key_name: Option<String>,
     },
-    /// Print all entries as JSON, one on each line, the oldest first
+    /// Print all entries as JSON lines, oldest first
     Export {
-        /// Only the entries after this index, to continue an earlier export
+        /// Export only the entries after this index, to resume an earlier export
         #[arg(long, value_name = "INDEX", default_value_t = 0)]
         after: u64,
     },
-    /// Check that no entry was altered or is missing. Names the first such entry, with exit code 1
+    /// Check that no entries have been altered or removed
+    ///
+    /// Reports the first altered or missing entry and exits with status 1.
     Verify {
-        /// Exported file to check, against itself and the cluster if it answers; - reads standard
-        /// input [default: the log of the cluster]
+        /// Exported file to verify, or - for standard input. The file is also compared with the
+        /// cluster, if it is reachable [default: the cluster's audit log]
         file: Option<PathBuf>,
     },
 }
 
-/// The requested changes of the policy.
+/// The requested policy changes.
 #[derive(Debug, ClapArgs)]
 pub(super) struct ChangeArgs {
     /// Setting and value, such as jwt_ttl_seconds=120, idle_timeout_seconds=null or
     /// refresh_by_expired_jwt='{"within_seconds":60}'
     #[arg(value_name = "KEY=VALUE")]
     pub(super) settings: Vec<String>,
-    /// Start from the lifetimes of this preset; KEY=VALUE and --file override it
+    /// Start from this preset's lifetimes. KEY=VALUE and --file override them
     #[arg(long, value_name = "NAME", value_parser = ["aal1", "aal2", "aal3"])]
     pub(super) preset: Option<String>,
-    /// JSON file with settings, or the output of `curfew policy get`; - reads standard input
+    /// File containing settings as JSON or the output of `curfew policy get`, or - for standard
+    /// input
     #[arg(long, value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
 }
@@ -1103,13 +1205,13 @@ pub(super) struct ChangeArgs {
 pub(super) struct BackupArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// File for the backup (mode 0600); it appears only when the backup is whole
+    /// Output file (mode 0600). It is created only once the backup is complete
     #[arg(long, value_name = "FILE", required = true)]
     pub(super) out: Option<PathBuf>,
-    /// Replace the file if it exists
+    /// Overwrite the file if it exists
     #[arg(long)]
     pub(super) force: bool,
-    /// Ask for a passphrase, and encrypt the backup with it instead of the cluster secret
+    /// Prompt for a passphrase and use it to encrypt the backup instead of the cluster secret
     #[arg(long, conflicts_with = "passphrase_file")]
     pub(super) ask_passphrase: bool,
     #[command(flatten)]
@@ -1118,26 +1220,29 @@ pub(super) struct BackupArgs {
     pub(super) verb: Option<BackupVerb>,
 }
 
-/// The passphrase of a backup, from a file because other users of the machine can read arguments.
+/// A backup passphrase, read from a file because other users on the machine can see command-line
+/// arguments.
 #[derive(Debug, ClapArgs)]
 pub(super) struct PassphraseArgs {
-    /// File with the passphrase of the backup; - reads standard input [default: the cluster secret
-    /// encrypts]
+    /// File containing the backup's passphrase, or - for standard input [default: use the cluster
+    /// secret]
     #[arg(long, value_name = "FILE")]
     pub(super) passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
-    /// Show what a backup contains, and check that all of it can be read; contacts no node
+    /// Show a backup's contents and verify that it is fully readable
+    ///
+    /// This command doesn't contact a node.
     Check {
-        /// The backup, or the directory or bucket of the nodes' backups
+        /// Backup file, or the directory or bucket that holds the nodes' backups
         #[arg(value_name = "BACKUP")]
         file: PathBuf,
-        /// File with the cluster secret [default: the secret of the settings]
+        /// File containing the cluster secret [default: the configured secret]
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// The settings with the cluster secret
+        /// The node settings that provide the cluster secret
         #[command(flatten)]
         serve: ServeArgs,
         #[command(flatten)]
@@ -1147,26 +1252,27 @@ pub(super) enum BackupVerb {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RestoreArgs {
-    /// The directory or bucket of the nodes' backups, or one backup
+    /// Directory or bucket that holds the nodes' backups, or a single backup file
     #[arg(value_name = "BACKUP")]
     pub(super) file: PathBuf,
-    /// File with the cluster secret, for the new data directory [default: the secret of the settings]
+    /// File containing the cluster secret for the new data directory [default: the configured
+    /// secret]
     #[arg(long, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) serve: ServeArgs,
     #[command(flatten)]
     pub(super) passphrase: PassphraseArgs,
-    /// Keep the sessions and the signing keys. What was revoked or withdrawn after the backup is
-    /// then valid again; the log of the first start records this
+    /// Keep the sessions and signing keys. Anything revoked or withdrawn after the backup becomes
+    /// valid again, which the node logs on its first start
     #[arg(long, conflicts_with = "revocations")]
     pub(super) accept_resurrection: bool,
-    /// Keep the sessions, except those that have ended according to this file of
-    /// `curfew revocations export`, or this directory or bucket of the nodes' backups. The command
-    /// first shows what it has found, and asks
+    /// Keep the sessions, except those recorded as ended in this `curfew revocations export` file
+    /// or in this backup directory or bucket. The command shows what it found and asks for
+    /// confirmation
     #[arg(long, value_name = "EXPORT")]
     pub(super) revocations: Option<PathBuf>,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
 }
@@ -1179,27 +1285,33 @@ pub(super) struct RecoverArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RecoverVerb {
-    /// Set the cluster's time back to this machine's clock, after it ran ahead; ends EVERY session
-    /// and withdraws every signing key. With --accept, only follow the clock again. Run it on a
-    /// node's machine whose clock is right
+    /// Reset cluster time to this machine's clock
+    ///
+    /// Use this command after cluster time has run ahead. It revokes EVERY session and withdraws
+    /// every signing key. With --accept, the cluster only resumes following the clock. Run it on a
+    /// node whose clock is correct.
     Clock(RecoverClockArgs),
-    /// Continue with this node alone when a majority is lost for good; ends EVERY session. Run it
-    /// on the machine of the surviving node while that node is stopped. It first shows what is
-    /// there, and asks. With --before, get past a log entry that ends every node, and keep the sessions
+    /// Form a new cluster from this node after permanently losing the quorum
+    ///
+    /// This revokes EVERY session. Stop the surviving node and run the command on its machine. The
+    /// command shows what the node's data contains and asks for confirmation.
+    ///
+    /// With --before, the command instead recovers from a log entry that crashes every node, and it
+    /// keeps the sessions.
     Quorum(RecoverQuorumArgs),
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RecoverQuorumArgs {
-    /// Drop this log entry and all later ones, and keep the sessions. Only for an entry that NO member
-    /// has applied; the last log line of a node that failed at it names the index
+    /// Discard this log entry and all later ones, and keep the sessions. Use this only for an entry
+    /// that NO member has applied. The index is in the last log line of a node that crashed on it
     #[arg(long, value_name = "INDEX")]
     pub(super) before: Option<u64>,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
-    /// Keep the sessions and the signing keys. A session that only the lost nodes had revoked is
-    /// then active again; the log of the first start records this
+    /// Keep the sessions and signing keys. A session whose revocation reached only the lost nodes
+    /// becomes active again, which the node logs on its first start
     #[arg(long)]
     pub(super) accept_resurrection: bool,
     #[command(flatten)]
@@ -1208,11 +1320,11 @@ pub(super) struct RecoverQuorumArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RecoverClockArgs {
-    /// Only make the cluster follow this machine's clock again, after the clock stepped or when
-    /// the cluster does not know the time; sets nothing back
+    /// Make the cluster follow this machine's clock again without setting cluster time back. Use
+    /// this after the clock has stepped or when the cluster doesn't know the time
     #[arg(long)]
     pub(super) accept: bool,
-    /// Do not ask for confirmation before ending every session
+    /// Skip the confirmation prompt before revoking every session
     #[arg(long, conflicts_with = "accept")]
     pub(super) yes: bool,
     #[command(flatten)]
@@ -1221,24 +1333,24 @@ pub(super) struct RecoverClockArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct CreateKeyArgs {
-    /// Unique name of the key; records of who made a change show it
+    /// Unique name for the key, shown in records of who made a change
     pub(super) name: String,
-    /// Scope of the key, such as sessions:read; repeatable. The API key that you use must have each
-    /// of them
+    /// Scope to grant, such as sessions:read. Can be repeated. The API key that you authenticate
+    /// with must have every scope that you grant
     #[arg(long, value_name = "SCOPE", required = true, value_delimiter = ',')]
     pub(super) scope: Vec<String>,
-    /// Application that uses the key; its sessions get this name as client_id [default: the name of
-    /// the key]
+    /// Application that uses the key, which becomes the client_id of its sessions [default: the
+    /// key's name]
     #[arg(long, value_name = "NAME")]
     pub(super) application: Option<String>,
-    /// Let the key act only on sessions that its own application has started
+    /// Restrict the key to sessions created by its own application
     #[arg(long)]
     pub(super) own_sessions: bool,
-    /// Say that the application gives each login a new session id. Then a late write cannot bring an
-    /// ended login back, whatever the framework
+    /// Declare that the application assigns a new session ID at each login. A late save then can't
+    /// restore an ended login, regardless of the framework
     #[arg(long)]
     pub(super) new_key_at_login: bool,
-    /// Time until the key expires: seconds, or a number with s, m, h or d, such as 90d [default:
+    /// Time until the key expires, in seconds or with a unit (s, m, h, or d), such as 90d [default:
     /// never]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(super) expires_in: Option<u64>,
@@ -1249,29 +1361,29 @@ pub(super) struct CreateKeyArgs {
 /// The destination of a key that is shown only once.
 #[derive(Debug, ClapArgs)]
 pub(super) struct KeepArgs {
-    /// Write the key to this file instead of printing it. A new file gets the mode 0600; `rotate`
-    /// also takes an existing one, which keeps its owner, its mode and its links [default: print
-    /// it; into a pipe, `api-keys` prints only the key]
+    /// Write the key to this file instead of printing it. A new file is created with mode 0600.
+    /// `rotate` also accepts an existing file and preserves its owner, mode, and links [default:
+    /// print the key; when piped, `api-keys` prints only the key]
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct ListKeysArgs {
-    /// Maximum number of keys to list, 1 to 1000
+    /// Maximum number of keys to list (1 to 1000)
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(super) limit: u64,
-    /// Continue after the previous page, with the cursor that it printed
+    /// Continue from the cursor printed with the previous page
     #[arg(long, value_name = "CURSOR")]
     pub(super) cursor: Option<String>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RotateKeyArgs {
-    /// Id (key_...) or name of the API key
+    /// ID (key_...) or name of the API key
     #[arg(value_name = "ID|NAME")]
     pub(super) which: String,
-    /// Seconds for which the old secret stays valid; 0 ends it at once
+    /// Seconds that the old secret remains valid. 0 invalidates it immediately
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) overlap_seconds: u64,
     #[command(flatten)]
@@ -1296,26 +1408,27 @@ pub(super) struct NewSecretArgs {
 /// The arguments of `curfew secret replace`.
 #[derive(Debug, ClapArgs)]
 pub(super) struct ReplaceArgs {
-    /// The old secret has leaked: also end all that a thief of the data can use with it. Without a
-    /// leak, use `secret rewrap`
+    /// Confirm that the old secret has leaked, and revoke everything that an attacker with the data
+    /// could use. If it hasn't leaked, use `secret rewrap` instead
     #[arg(long)]
     pub(super) leaked: bool,
-    /// Keep the sessions, except those whose credentials the old secret gives away: all that were
-    /// stored by the Redis protocol, and those that were started with an Idempotency-Key. Of
-    /// Idempotency-Keys that a release before this one has forgotten, the cluster knows nothing
+    /// Keep the sessions, except those whose credentials the old secret exposes: all sessions
+    /// stored through the Redis-compatible endpoint, and sessions created with an Idempotency-Key.
+    /// The cluster can't account for idempotency keys that an earlier release has already discarded
     #[arg(long)]
     pub(super) keep_sessions: bool,
-    /// Keep the secrets of the API keys. Safe only if no API key was created or rotated with an
-    /// Idempotency-Key; `curfew api-keys` sends none
+    /// Keep the API key secrets. This is safe only if no API key was created or rotated with an
+    /// Idempotency-Key, which `curfew api-keys` never sends
     #[arg(long)]
     pub(super) keep_api_keys: bool,
-    /// The new secret encrypts the signing keys already, because of an earlier `secret rewrap`
+    /// Confirm that an earlier `secret rewrap` already re-encrypted the signing keys with the new
+    /// secret
     #[arg(long)]
     pub(super) rewrapped: bool,
     /// Write the new root API key to this new file (mode 0600) instead of printing it
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
 }

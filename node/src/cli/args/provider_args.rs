@@ -5,112 +5,125 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProvidersVerb {
-    /// Add or change a client of an OpenID provider, and print the logout URL for the provider's form
+    /// Add or update an OpenID provider and print its logout URL
+    ///
+    /// Enter the logout URL in the client's settings at the identity provider.
     Add(Box<AddProviderArgs>),
-    /// List the providers, with their linked sessions, last success and last error
+    /// List providers with their linked sessions and latest results
     List,
-    /// Remove a provider; the sessions keep their links, so you can add it again
+    /// Remove a provider
+    ///
+    /// Sessions keep their links, so you can add the provider again later.
     Remove {
-        /// Name of the provider
+        /// Provider name
         name: String,
     },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AddProviderArgs {
-    /// A name for its URLs, such as keycloak
+    /// Name to use in the provider's URLs, such as keycloak
     pub(crate) name: String,
-    /// The issuer of its ID tokens, such as `https://id.example.com/realms/acme`
+    /// Issuer of the provider's ID tokens, such as `https://id.example.com/realms/acme`
     #[arg(long, value_name = "URL")]
     pub(crate) issuer: String,
-    /// The id of your client at the provider
+    /// Your client ID at the provider
     #[arg(long, value_name = "ID")]
     pub(crate) client_id: String,
-    /// The application whose sessions its logouts end [default: the client id]
+    /// Application whose sessions are revoked by the provider's logouts [default: the client ID]
     #[arg(long, value_name = "NAME")]
     pub(crate) application: Option<String>,
-    /// The claim sub is the user id in the application; a logout then also ends the user's sessions
-    /// that have no ID token
+    /// Treat the sub claim as the application's user ID, so that a logout also revokes the user's
+    /// sessions that have no ID token
     #[arg(long)]
     pub(crate) sub_is_user: bool,
-    /// A further field in which stored sessions have the ID token; can be repeated
+    /// Additional field of stored sessions that contains the ID token. Can be repeated
     #[arg(long, value_name = "PATH")]
     pub(crate) id_token_field: Vec<String>,
-    /// Where the provider reaches the cluster: a proxy before all nodes [default: the cluster's issuer]
+    /// URL that the provider uses to reach the cluster, typically a proxy in front of all nodes
+    /// [default: the cluster's issuer]
     #[arg(long, value_name = "URL")]
     pub(crate) cluster_url: Option<String>,
-    /// Where the nodes read the provider's metadata [default: below --issuer]
+    /// URL of the provider's metadata [default: derived from --issuer]
     #[arg(long, value_name = "URL")]
     pub(crate) metadata_url: Option<String>,
-    /// Where the nodes read the provider's keys [default: as its metadata says]
+    /// URL of the provider's public keys [default: from its metadata]
     #[arg(long, value_name = "URL")]
     pub(crate) keys_url: Option<String>,
-    /// Also receive Shared Signals, which have this audience
+    /// Also accept Shared Signals events with this audience
     #[arg(long, value_name = "AUDIENCE")]
     pub(crate) signals_audience: Option<String>,
-    /// The issuer of these signals [default: --issuer]
+    /// Issuer of the Shared Signals events [default: --issuer]
     #[arg(long, value_name = "URL", requires = "signals_audience")]
     pub(crate) signals_issuer: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum WebhooksVerb {
-    /// Add a receiver of revocations; its secret is shown only once
+    /// Add a webhook that receives revocations
+    ///
+    /// The webhook's secret is shown only once.
     Add {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
-        /// Where the messages go
+        /// URL of the receiver
         #[arg(long, value_name = "URL")]
         url: String,
-        /// Send only the revocations of this application's users [default: those of all users]
+        /// Send only revocations for this application's users [default: all users]
         #[arg(long, value_name = "NAME")]
         application: Option<String>,
-        /// Write the secret to this new file, with the mode 0600 [default: print it]
+        /// Write the secret to this new file (mode 0600) instead of printing it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// List the webhooks, with their backlog, last success and last error
+    /// List webhooks with their backlog, last success, and last error
     List,
-    /// Send a test message. Exit code 1 if the receiver does not accept it
+    /// Send a test message
+    ///
+    /// Exits with status 1 if the receiver doesn't accept the message.
     Test {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
     },
-    /// Make a new secret; the old one signs too, for a day
+    /// Generate a new secret
+    ///
+    /// For one day, messages are signed with both the old and the new secret.
     Rotate {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
-        /// Write the secret to this file [default: print it]
+        /// Write the secret to this file instead of printing it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Replace the headers that the receiver needs, such as Authorization
+    /// Replace the custom request headers, such as Authorization
     Headers {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
         #[command(flatten)]
         source: HeaderArgs,
     },
-    /// Show the message that the receiver gets next
+    /// Show the next message waiting to be delivered
     Next {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
     },
-    /// Drop the next message, which the receiver refuses; it gets events.dropped instead
+    /// Skip the next message if the receiver keeps rejecting it
+    ///
+    /// The receiver gets an events.dropped message instead.
     Skip {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
-        /// The id that `curfew webhooks next` shows
+        /// Message ID, as shown by `curfew webhooks next`
         id: String,
     },
-    /// Send now: after a 410, a restore, or the repair of the receiver
+    /// Resume delivery after a 410 response, a restore, or a receiver outage
     Resume {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
     },
-    /// Remove a webhook, and the messages that wait for it
+    /// Remove a webhook and its queued messages
     Remove {
-        /// Name of the webhook
+        /// Webhook name
         name: String,
     },
 }
@@ -118,13 +131,13 @@ pub(crate) enum WebhooksVerb {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct HeaderArgs {
-    /// A file with one line NAME: VALUE for each header; - reads standard input
+    /// File containing one NAME: VALUE line per header, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// A file with USER:PASSWORD, for Basic authentication; - reads standard input
+    /// File containing USER:PASSWORD for Basic authentication, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) basic_file: Option<PathBuf>,
-    /// Send no further headers
+    /// Remove all custom headers
     #[arg(long, conflicts_with_all = ["file", "basic_file"])]
     pub(crate) clear: bool,
 }

@@ -1,0 +1,280 @@
+//! Adds command groups, aliases, and examples to the command tree that clap derives from [`Args`].
+//! Parsing, `--help`, shell completions, and man pages all use the resulting [`command`].
+
+use super::Args;
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use std::ffi::OsString;
+
+/// Help wraps at the terminal's width, or at this many columns if the terminal is wider.
+const WIDTH_MAX: usize = 100;
+
+/// clap can't group subcommands, so `{before-help}` holds a grouped list in place of its own.
+const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n\
+                        {before-help}Options:\n{options}{after-help}";
+
+/// The headings in `curfew --help`, each with its commands in display order.
+const GROUPS: &[(&str, &str)] = &[
+    ("Getting started", "demo serve status doctor"),
+    (
+        "Sessions and applications",
+        "session applications policy revocations verifier import providers webhooks",
+    ),
+    ("Cluster", "cluster join service config health audit"),
+    ("Keys and secrets", "api-keys keys secret ca"),
+    ("Backup and recovery", "backup restore recover"),
+    ("Tools", "bench completions man version"),
+];
+
+/// A command at any level that has one of these names also accepts the other.
+const NOUNS: &[(&str, &str)] = &[
+    ("api-key", "api-keys"),
+    ("application", "applications"),
+    ("audit", "audits"),
+    ("backup", "backups"),
+    ("ca", "cas"),
+    ("cluster", "clusters"),
+    ("completion", "completions"),
+    ("config", "configs"),
+    ("field", "fields"),
+    ("header", "headers"),
+    ("invitation", "invitations"),
+    ("key", "keys"),
+    ("policy", "policies"),
+    ("provider", "providers"),
+    ("revocation", "revocations"),
+    ("secret", "secrets"),
+    ("service", "services"),
+    ("session", "sessions"),
+    ("setting", "settings"),
+    ("verifier", "verifiers"),
+    ("webhook", "webhooks"),
+];
+
+/// Each example is a comment line followed by a command line. It appears in the help of the command
+/// that it runs and of that command's parents, except for `curfew` itself.
+const EXAMPLES: &str = "\
+# Run a single node that only this machine can reach
+curfew serve
+# Run a node that other machines can reach over TLS
+curfew serve --advertise 10.0.0.1 --tls
+# Join a cluster, pasting the invitation at the prompt
+curfew join
+# Refresh the status every second
+curfew status --watch
+# Check the cluster from a node
+curfew doctor
+# Check an application's connection settings
+curfew doctor --env-file shop.env
+# Create a session and save its credentials
+umask 077 && curfew session start user-1 > session
+# Authenticate the session with its token
+curfew session authenticate --token-file session
+# List a user's active sessions
+curfew session list user-1
+# Log a user out, and wait until no node or verifier accepts the sessions
+curfew session revoke --user user-1 --confirm everywhere
+# Add an application and save its environment variables
+umask 077 && curfew applications add shop > shop.env
+# Specify the field of stored sessions that identifies the user
+curfew applications fields shop --user passport.user.id
+# Shorten the JWT lifetime to two minutes
+curfew policy set jwt_ttl_seconds=120
+# Verify JWTs for the application shop
+curfew verifier --audience shop --key-file shop.env
+# Import sessions, and keep them in sync while you switch over
+curfew import redis://old:6379 --match 'sess:*' --application shop --follow
+# Send revocations to another system
+curfew webhooks add crm --url https://crm.example.com/curfew --out crm.secret
+# Invite two more nodes
+curfew cluster invite --uses 2
+# Replace node 2 with node 4, which has already joined
+curfew cluster replace 2 4
+# Preview the conversion of this directory's node into a service
+sudo curfew service install --backup /mnt/backups --dry-run
+# Create a key for a service that only verifies JWTs
+curfew api-keys create edge --scope revocations:read --out edge.key
+# Rotate a key, keeping the old secret valid for an hour
+curfew api-keys rotate edge --overlap-seconds 3600 --out edge.key
+# Save a backup
+curfew backup --out curfew.backup
+# Verify a backup
+curfew backup check curfew.backup
+# Restore from the directory that holds the nodes' backups
+curfew restore /mnt/backups --secret-file cluster.secret
+# Enable completions in the current Bash shell
+source <(curfew completions bash)
+";
+
+/// Returns the complete definition of the `curfew` command.
+pub(in crate::cli) fn command() -> Command {
+    let root = Args::command().mut_subcommands(|command| decorate(command, "curfew"));
+    let list = grouped_list(&root);
+    root.max_term_width(WIDTH_MAX)
+        .help_template(TEMPLATE)
+        .before_help(list)
+}
+
+/// Parses a command line. Unlike `Args::try_parse_from`, this accepts the aliases.
+pub(in crate::cli) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
+    Args::from_arg_matches(&command().try_get_matches_from(args)?)
+}
+
+/// Adds the alias and the examples to a command and to all of its subcommands.
+fn decorate(command: Command, parent: &str) -> Command {
+    let name = command.get_name().to_owned();
+    let path = format!("{parent} {name}");
+    let mut command = command.mut_subcommands(|subcommand| decorate(subcommand, &path));
+    for &(singular, plural) in NOUNS {
+        if name == singular {
+            command = command.alias(plural);
+        } else if name == plural {
+            command = command.alias(singular);
+        }
+    }
+    let prefix = format!("{path} ");
+    let shown: Vec<String> = examples()
+        .filter(|(_, line)| format!("{line} ").contains(&prefix))
+        .map(|(comment, line)| format!("  {comment}\n  {line}"))
+        .collect();
+    if shown.is_empty() {
+        return command;
+    }
+    let mut text = format!("Examples:\n{}", shown.join("\n\n"));
+    if let Some(existing) = command.get_after_help() {
+        text = format!("{text}\n\n{existing}");
+    }
+    command.after_help(text)
+}
+
+/// Returns the comment and the command line of each example.
+fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = EXAMPLES.lines();
+    lines.clone().step_by(2).zip(lines.skip(1).step_by(2))
+}
+
+/// Lists the subcommands under their headings. A command that [`GROUPS`] doesn't mention appears at
+/// the end of the last group, so it can't be left out.
+fn grouped_list(root: &Command) -> String {
+    let mut commands: Vec<&Command> = root.get_subcommands().collect();
+    commands.sort_by_key(|command| position(command));
+    let names = commands.iter().map(|command| command.get_name().len());
+    let width = names.max().unwrap_or_default();
+    let mut sections: Vec<String> = GROUPS.iter().map(|group| format!("{}:", group.0)).collect();
+    for command in commands {
+        let (name, (group, _)) = (command.get_name(), position(command));
+        let summary = command.get_about().cloned().unwrap_or_default();
+        sections[group].push_str(&format!("\n  {name:width$}  {summary}"));
+    }
+    sections.join("\n\n")
+}
+
+/// Returns the index of a command's group, and its index within that group.
+fn position(command: &Command) -> (usize, usize) {
+    let found = GROUPS.iter().enumerate().find_map(|(group, (_, names))| {
+        let index = names.split(' ').position(|name| name == command.get_name());
+        index.map(|index| (group, index))
+    });
+    found.unwrap_or((GROUPS.len() - 1, usize::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses a command line and returns the result in a form that can be compared.
+    fn parsed(line: &str) -> String {
+        let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        let args = parse(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
+        format!("{args:?}")
+    }
+
+    /// Returns a command and all of its descendants.
+    fn tree(command: &Command) -> Vec<&Command> {
+        let mut all = vec![command];
+        all.extend(command.get_subcommands().flat_map(tree));
+        all
+    }
+
+    #[test]
+    fn decorated_command_is_well_formed() {
+        command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let root = command();
+        let mut defined: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|group| group.1.split(' ')).collect();
+        defined.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, defined);
+
+        let help = command().term_width(80).render_long_help().to_string();
+        assert!(help.contains(&grouped_list(&root)), "{help}");
+        assert!(help.lines().all(|line| line.len() <= 80), "{help}");
+    }
+
+    #[test]
+    fn ungrouped_command_is_still_listed() {
+        let list = grouped_list(&command().subcommand(Command::new("new").about("Summary")));
+        assert!(list.ends_with("\n  new           Summary"), "{list}");
+    }
+
+    #[test]
+    fn every_summary_fits_in_80_columns() {
+        let root = command();
+        for parent in tree(&root) {
+            let lengths = parent.get_subcommands().map(|child| child.get_name().len());
+            // clap adds the command `help`.
+            let width = lengths.fold("help".len(), usize::max);
+            for child in parent.get_subcommands() {
+                let summary = child.get_about().expect("every command has a summary");
+                let line = format!("  {:width$}  {summary}", child.get_name());
+                assert!(line.len() <= 80, "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn nouns_are_accepted_in_singular_and_plural() {
+        let root = command();
+        for &(singular, plural) in NOUNS {
+            let accepts_both = |parent: &Command| {
+                let name = |noun: &str| {
+                    let found = parent.find_subcommand(noun);
+                    found.map(|child| child.get_name().to_owned())
+                };
+                name(singular).is_some() && name(singular) == name(plural)
+            };
+            assert!(tree(&root).into_iter().any(accepts_both), "{singular}");
+        }
+        for (alias, released) in [
+            ("curfew sessions list ada", "curfew session list ada"),
+            ("curfew api-key list", "curfew api-keys list"),
+            ("curfew clusters invitation", "curfew cluster invitations"),
+        ] {
+            assert_eq!(parsed(alias), parsed(released));
+        }
+    }
+
+    #[test]
+    fn every_example_parses_and_is_shown() {
+        let root = command();
+        let footers: Vec<String> = root
+            .get_subcommands()
+            .filter_map(|command| Some(command.get_after_help()?.to_string()))
+            .collect();
+        assert_eq!(EXAMPLES.lines().count() % 2, 0);
+        for (comment, line) in examples() {
+            assert!(
+                comment.starts_with("# ") && comment.len() <= 78,
+                "{comment}"
+            );
+            assert!(line.len() <= 78, "{line}");
+            assert!(footers.iter().any(|text| text.contains(line)), "{line}");
+            // Remove the shell syntax around the command.
+            let start = line.find("curfew ").unwrap();
+            parsed(line[start..].split(['>', ')']).next().unwrap().trim_end());
+        }
+    }
+}
