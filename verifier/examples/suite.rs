@@ -65,6 +65,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match env::args().nth(1).as_deref() {
         Some("actix") => Ok(on_actix(&address, verifier).await?),
         Some("axum") => Ok(on_axum(&address, verifier).await?),
-        _ => Err("name the framework: actix or axum".into()),
+        _ => Err("specify the framework: actix or axum".into()),
     }
 }

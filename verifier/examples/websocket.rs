@@ -99,7 +99,7 @@ async fn turn(socket: &mut WebSocket, verifier: &Verifier, verified: &Verified) 
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a service of its own, not a part of Curfew, whose clock is one room"
+    reason = "a standalone example does not use Curfew's clock module"
 )]
 async fn close(mut socket: WebSocket, frame: CloseFrame) {
     let _ = tokio::time::timeout(
@@ -139,7 +139,7 @@ async fn renewed(
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a service of its own, not a part of Curfew, whose clock is one room"
+    reason = "a standalone example does not use Curfew's clock module"
 )]
 async fn life_of(verified: &Verified) {
     let now = SystemTime::now()

@@ -34,13 +34,13 @@ pub enum BuildError {
     },
     /// The API key is missing, or has characters that are not allowed in a header.
     #[error(
-        "set an API key with the scope revocations:read; it must have only visible ASCII characters"
+        "set an API key with the scope revocations:read; it must contain only visible ASCII characters"
     )]
     ApiKey,
     /// The issuer is missing. A verifier that accepts any issuer would accept the JWTs of other
     /// clusters.
     #[error(
-        "set the issuer, as in the setting \"issuer\" of the cluster and in \"iss\" of its JWTs"
+        "set the issuer to the cluster's \"issuer\" setting, which is the \"iss\" claim of its JWTs"
     )]
     Issuer,
     /// The audience is empty, so every JWT would be refused.

@@ -44,7 +44,7 @@ impl Clock for SystemClock {
     }
 
     // Call libc, which rustix bypasses, so that libfaketime can change this clock.
-    #[allow(clippy::disallowed_methods, reason = "this is the door")]
+    #[allow(clippy::disallowed_methods, reason = "all clock reads go here")]
     fn wall_ms(&self) -> u64 {
         let since_epoch = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)

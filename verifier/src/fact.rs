@@ -178,7 +178,7 @@ impl fmt::Display for TlsFault {
             Self::NotYetValid { from } => {
                 write!(f, "its certificate is not valid before {from}: check the clock of this machine, and of the one that created the certificate")
             }
-            Self::CaAsServer => f.write_str("its certificate is that of a CA: use a server certificate, with the basic constraint CA:FALSE"),
+            Self::CaAsServer => f.write_str("its certificate is a CA certificate: use a server certificate with the basic constraint CA:FALSE"),
             Self::PlainHttp => f.write_str("it speaks plain HTTP on this port: use an address that begins with http://"),
             Self::Other(why) => write!(f, "no TLS connection: {why}"),
         }

@@ -17,7 +17,7 @@ pub enum Refused {
     #[error("the JWT is not valid: {0}")]
     Invalid(#[from] JwtError),
     /// The cluster has no key with the `kid` of the token.
-    #[error("the JWT names a key that the cluster does not have")]
+    #[error("the JWT specifies a key that the cluster does not have")]
     UnknownKey,
     /// The token has expired. The client exchanges it, or its session token, for a new JWT.
     #[error("the JWT has expired")]
@@ -31,7 +31,7 @@ pub enum Refused {
     KeyWithdrawn,
     /// A node was asked, and refused the token with this error code. The verifier itself refuses
     /// with the code [`SESSION_CHANGED`](Self::SESSION_CHANGED).
-    #[error("the JWT was refused: {0}")]
+    #[error("the JWT was rejected: {0}")]
     ByNode(String),
 }
 

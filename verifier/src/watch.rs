@@ -61,7 +61,7 @@ pub struct Ended {
 }
 
 /// A watch on one accepted JWT. Drop it to end the watch.
-#[must_use = "a watch that is dropped tells nothing"]
+#[must_use = "dropping a watch cancels it"]
 pub struct Watch {
     heard: oneshot::Receiver<Reason>,
     /// The result, once there is one. A watch that has ended stays ended.

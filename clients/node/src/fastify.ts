@@ -115,7 +115,7 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {
     // `onSend` passes the payload in the place of `done`, and would run again for the refusal.
-    if (reply.sent || typeof done !== "function") throw forUser(new SettingsError("requireLogin has run after the response, and guards nothing; add it as a hook `preHandler`"));
+    if (reply.sent || typeof done !== "function") throw forUser(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
     const refusal = guard(request.curfew, request.headers.accept);
     if (refusal === null) done();
     else send(reply, refusal);

@@ -117,7 +117,7 @@ interface KeyedCache {
 export function perSession<Interceptor extends Type<NestInterceptor>>(interceptor: Interceptor): Interceptor {
   const Cache = interceptor as unknown as Type<KeyedCache>;
   if (typeof (Cache.prototype as Partial<KeyedCache> | undefined)?.trackBy !== "function") {
-    throw new SettingsError("perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager 3, or cache no page of a user");
+    throw new SettingsError("perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager 3, or do not cache user-specific pages");
   }
   class SessionCache extends Cache {
     override async trackBy(context: ExecutionContext): Promise<unknown> {
@@ -144,7 +144,7 @@ function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfi
   const classes = [...modules.values()].flatMap(({ injectables, providers }) => [...injectables.values(), ...providers.values()]);
   const names = [...classes.map(({ metatype }) => metatype?.name), ...config.getGlobalInterceptors().map((it) => it.constructor.name)];
   if (names.includes("CacheInterceptor")) {
-    process.emitWarning("CacheInterceptor gives the page of one user to the next; use `perSession(CacheInterceptor)` of curfew/nest, or a subclass of your own for public pages");
+    process.emitWarning("CacheInterceptor serves one user's page to other users; use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages");
   }
 }
 

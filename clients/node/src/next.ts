@@ -128,7 +128,7 @@ function guardPlainRoute(store: Awaited<ReturnType<typeof cookies>>, session: Re
   const state = (shared[SHARED] ??= {});
   if (state.hasWarned === true) return;
   state.hasWarned = true;
-  process.emitWarning("a route handler calls `curfew()`, so a cache may give its response to other users; wrap the handler in `route` of curfew/next, and use `protect` in a proxy");
+  process.emitWarning("a route handler calls `curfew()`, so a cache may serve its response to other users; wrap the handler in `route` from curfew/next, and use `protect` in a proxy");
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */

@@ -14,8 +14,8 @@ export class CrossSiteRequest extends CurfewError {
 
   constructor() {
     const message =
-      "a page of another site has sent this request; if that site is yours, add its origin to `trustedOrigins`, and if " +
-      "a proxy is in front, let it pass on the header Host";
+      "a page on another site sent this request; if that site is yours, add its origin to `trustedOrigins`, and if " +
+      "the application is behind a proxy, configure the proxy to forward the Host header";
     super(message, { code: "cross_site_request", status: 403 });
   }
 }
@@ -101,7 +101,7 @@ function translate(error: CurfewError): CurfewError {
   if (error instanceof Unavailable) {
     return new Unavailable(error.message, { code: error.code, status: 503, retryAfter: error.retryAfter, cause: error });
   }
-  return new CurfewError("the server cannot check sessions; its log shows why", { code: "internal", status: 500, cause: error });
+  return new CurfewError("the server cannot check sessions; see its log for the cause", { code: "internal", status: 500, cause: error });
 }
 
 /** RFC 6750: without a credential in the request, the challenge has no error code. RFC 9470 has the one for a step-up. */

@@ -70,8 +70,8 @@ function checkShape(settings: unknown): void {
   if (checked.has(settings)) return;
   for (const [name, value] of Object.entries(settings)) {
     const texts: unknown[] = name === "nodes" ? [value].flat() : ["apiKey", "issuer", "audience"].includes(name) ? [value] : [];
-    if (texts.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a text`);
-    if (!NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; it knows ${NAMES.join(", ")}`);
+    if (texts.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a string`);
+    if (!NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; the valid settings are ${NAMES.join(", ")}`);
   }
   checked.add(settings);
 }
@@ -86,8 +86,8 @@ function clean(value: string | undefined): string | undefined {
 function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {
   const texts = typeof setting === "string" ? (clean(setting) ?? "").split(/[\s,]+/) : setting;
   const urls = texts.flatMap((text) => clean(text) ?? []).map(readNode);
-  if (urls.length === 0) throw new SettingsError(`nodes has no address; name one, such as ${DEFAULT_NODE}`);
-  if (urls.length > NODES_MAX) throw new SettingsError(`${urls.length} nodes are too many; name at most ${NODES_MAX}`);
+  if (urls.length === 0) throw new SettingsError(`nodes is empty; specify an address, such as ${DEFAULT_NODE}`);
+  if (urls.length > NODES_MAX) throw new SettingsError(`${urls.length} nodes are too many; specify at most ${NODES_MAX}`);
   return urls;
 }
 
@@ -98,7 +98,7 @@ function readNode(text: string): URL {
     throw new SettingsError("the address of a node must begin with http:// or https://, for example http://10.0.0.1:7400");
   }
   if (url.username !== "" || url.password !== "") {
-    throw new SettingsError(`the address of the node ${url.host} holds a user name or a password; remove it, and set the API key`);
+    throw new SettingsError(`the address of the node ${url.host} contains a username or password; remove it, and set the API key`);
   }
   if (url.pathname !== "/" || url.search !== "" || url.hash !== "") {
     throw new SettingsError(`the address of the node ${url.host} has a path; write only ${url.origin}`);
@@ -117,7 +117,7 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
     throw new ApiKeyRefused(message, { code: "api_key_missing", status: 401 });
   }
   if (!/^[\x21-\x7e]+$/.test(key)) {
-    throw new SettingsError("the API key has white space or other characters in it that no key has; copy it again");
+    throw new SettingsError("the API key contains whitespace or other invalid characters; copy it again");
   }
   return key;
 }
@@ -145,6 +145,6 @@ function readCa(ca: string | Uint8Array | undefined, env: NodeJS.ProcessEnv): st
   const text = ca instanceof Uint8Array || Buffer.isBuffer(ca) ? Buffer.from(ca).toString("utf8") : ca;
   const pem = text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? clean(text) : undefined;
   if (pem?.includes("-----BEGIN CERTIFICATE-----") === true) return pem;
-  if (ca === undefined) throw new SettingsError("the file in CURFEW_CA_FILE has no certificate in PEM");
-  throw new SettingsError("`ca` must be the text of a certificate in PEM, not the path of its file");
+  if (ca === undefined) throw new SettingsError("the file in CURFEW_CA_FILE contains no PEM certificate");
+  throw new SettingsError("`ca` must be the contents of a PEM certificate, not a file path");
 }

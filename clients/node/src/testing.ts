@@ -17,7 +17,7 @@ export type { TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster
 export { startNode, type NodeOptions, type RunningNode } from "./testing/node.js";
 
 if (process.env.NODE_ENV === "production") {
-  throw new SettingsError("curfew/testing logs in anybody, so it does not run with NODE_ENV=production; import it only in tests");
+  throw new SettingsError("curfew/testing can log in any user, so it does not run with NODE_ENV=production; import it only in tests");
 }
 if (slot.wasRealUsed === true && slot.standIn === undefined) {
   throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');

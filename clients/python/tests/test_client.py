@@ -166,7 +166,7 @@ def test_last_reason_does_not_hide_the_first() -> None:
     with FakeNode(None, (200, b"{}", {"Content-Length": "9"})) as node:
         with Client(nodes=node.url, api_key="k", timeout=2) as client, pytest.raises(Unavailable) as error:
             client.get("ses_1")
-        assert "; at the first try: Server disconnected" in str(error.value)
+        assert "; on the first attempt: Server disconnected" in str(error.value)
 
 
 def test_read_shows_the_last_write() -> None:

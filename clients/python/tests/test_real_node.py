@@ -94,7 +94,7 @@ def test_taken_port_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_program_is_found_in_the_documented_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def runs(name: str, program: Path | None = None) -> None:
-        with pytest.raises(RuntimeError, match=f"ended with code 7. Its log:\n{name}"):
+        with pytest.raises(RuntimeError, match=f"exited with status 7. Its log:\n{name}"):
             start_node(program=program)
 
     monkeypatch.delenv("CURFEW_BIN", raising=False)
@@ -110,7 +110,7 @@ def test_program_is_found_in_the_documented_order(tmp_path: Path, monkeypatch: p
     monkeypatch.syspath_prepend(info.parent)
     runs("wheel")
     monkeypatch.setenv("CURFEW_BIN", str(tmp_path / "variable"))
-    with pytest.raises(FileNotFoundError, match="CURFEW_BIN names"):
+    with pytest.raises(FileNotFoundError, match="CURFEW_BIN is not an executable"):
         start_node()
     fake_program(tmp_path / "variable", "variable")
     runs("variable")
@@ -118,5 +118,5 @@ def test_program_is_found_in_the_documented_order(tmp_path: Path, monkeypatch: p
 
 
 def test_node_is_refused_behind_a_stand_in() -> None:
-    with StandIn(), pytest.raises(RuntimeError, match="stand-in is active"):
+    with StandIn(), pytest.raises(RuntimeError, match="StandIn is active"):
         start_node(program=PROGRAM)

@@ -296,7 +296,7 @@ assert [os.waitpid(child, 0)[1] for child in children] == [0] * 5
 def test_ready_says_why_not(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     new_key = {"name": "reader", "scopes": ["sessions:read"]}
     reader = cluster.call("POST", "/admin/v1/api-keys", new_key)["key"]
-    causes = (("cfk_wrong", "api_key_invalid", "do not know it"), (reader, "insufficient_scope", "lacks the scope"))
+    causes = (("cfk_wrong", "api_key_invalid", "it is unknown"), (reader, "insufficient_scope", "lacks the scope"))
     for key, code, logged in causes:
         with Verifier(nodes=cluster.urls, api_key=key) as verifier, pytest.raises(ApiKeyRefused) as refused:
             verifier.ready()

@@ -37,6 +37,6 @@ pub(super) fn about(duration: Duration) -> Duration {
 
 fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    rand::fill(&mut bytes).expect("the operating system gives random bytes");
+    rand::fill(&mut bytes).expect("the operating system provides random bytes");
     bytes
 }

@@ -189,7 +189,7 @@ impl Follow {
         if page.next_cursor.is_some() {
             if pages.count >= PAGES_MAX || page.next_cursor == pages.cursor {
                 return Err(Loss::Malformed(
-                    "the list of revocations has no end".to_owned(),
+                    "the list of revocations has too many pages".to_owned(),
                 ));
             }
             pages.cursor = page.next_cursor;

@@ -1,6 +1,6 @@
 //! Every wait of the crate. A wait is not a measurement: it may end late, and it decides nothing
 //! about freshness.
-#![allow(clippy::disallowed_methods, reason = "the one door for waits")]
+#![allow(clippy::disallowed_methods, reason = "all waits go here")]
 
 #[cfg(test)]
 use super::tests::virtual_time as time;

@@ -668,7 +668,7 @@ impl Heard {
 
     fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
         let acking = self.stream.as_mut().and_then(|stream| stream.acking.take());
-        let Acked { nonce, pulse } = read("the answer to an acknowledgement", body)?;
+        let Acked { nonce, pulse } = read("an acknowledgement response", body)?;
         let asked = self
             .redeem(nonce.as_deref(), &pulse)
             .ok_or(FeedError::NotAsked)?;

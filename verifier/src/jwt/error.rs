@@ -70,16 +70,16 @@ pub enum JwsError {
     #[error("the header of the JWT cannot be read: {0}")]
     Header(JsonError),
     /// The header has a forbidden member.
-    #[error("the header of the JWT has the member {0}, which is not allowed")]
+    #[error("the JWT header contains the field {0}, which is not allowed")]
     Forbidden(&'static str),
     /// A header member has the wrong type.
-    #[error("the header member {0} is not a string")]
+    #[error("the header field {0} is not a string")]
     Member(&'static str),
     /// `alg` is missing, or is not the algorithm of the key.
-    #[error("the algorithm of the JWT is not that of its key")]
+    #[error("the algorithm of the JWT does not match its key")]
     Alg,
     /// The signature is not by this key.
-    #[error("the signature of the JWT is wrong")]
+    #[error("the signature of the JWT is invalid")]
     Signature,
 }
 

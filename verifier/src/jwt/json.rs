@@ -18,7 +18,7 @@ pub enum JsonError {
     #[error("not a JSON object")]
     NotAnObject,
     /// A name occurs twice in one object.
-    #[error("a member occurs twice")]
+    #[error("a field occurs twice")]
     Duplicate,
     /// Objects and arrays are nested too deep.
     #[error("nested too deeply")]

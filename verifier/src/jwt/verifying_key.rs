@@ -34,7 +34,7 @@ pub enum JwkError {
     #[error("the key is not for verifying signatures (use, key_ops)")]
     Use,
     /// `alg` is missing, unknown, or belongs to another type of key.
-    #[error("alg of the key is missing, unknown, or does not fit its type")]
+    #[error("the key's alg is missing, unknown, or does not match its type")]
     Alg,
     /// The key is not a point of its curve, is too short, or is not in its canonical form.
     #[error("the parameters of the key are not valid")]

@@ -159,7 +159,7 @@ fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> 
 
 impl From<&Answer> for HttpResponse {
     fn from(answer: &Answer) -> Self {
-        let status = StatusCode::from_u16(answer.status()).expect("an answer has a status of HTTP");
+        let status = StatusCode::from_u16(answer.status()).expect("the status code is valid");
         let mut response = Self::build(status);
         for header in answer.headers() {
             response.insert_header(header);

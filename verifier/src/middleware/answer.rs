@@ -64,7 +64,7 @@ impl Answer {
     /// A page of another site has made a browser send the request with its cookie.
     #[must_use]
     pub fn cross_site() -> Self {
-        let detail = "another site has sent this request; if you trust it, name its origin in CrossSite::refuse_except";
+        let detail = "another site sent this request; if you trust that site, add its origin to CrossSite::refuse_except";
         Self {
             status: 403,
             challenge: None,
@@ -209,7 +209,7 @@ impl Answer {
             code,
             request_id,
         };
-        serde_json::to_string(&document).expect("texts and a number always serialise")
+        serde_json::to_string(&document).expect("strings and a number always serialize")
     }
 }
 
@@ -234,13 +234,13 @@ fn words(why: &Refused) -> (&'static str, &'static str) {
         ),
         Refused::Revoked => (
             "The session was revoked",
-            "the session was ended before it expired",
+            "the session was revoked before it expired",
         ),
         Refused::ByNode(code) if code == Refused::SESSION_CHANGED => (
             "The session has changed",
             "exchange the JWT or the session token for a new JWT",
         ),
-        Refused::ByNode(_) => ("The token is refused", "a node refused the token"),
+        Refused::ByNode(_) => ("The token was rejected", "a node rejected the token"),
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Carrier {
 
 /// The text is not a valid cookie name (RFC 6265, section 4.1.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a cookie name has 1 to 256 characters: letters, digits and !#$%&'*+-.^_`|~")]
+#[error("a cookie name must have 1 to 256 characters: letters, digits and !#$%&'*+-.^_`|~")]
 pub struct NoCookieName;
 
 /// It is not clear which token a request means. Contains nothing of the request.

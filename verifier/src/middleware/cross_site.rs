@@ -12,7 +12,7 @@ pub struct CrossSite {
 
 /// The text is not an origin.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0:?} is no origin; write one like https://shop.example.com")]
+#[error("{0:?} is not an origin; use the form https://shop.example.com")]
 pub struct NoOrigin(String);
 
 impl CrossSite {

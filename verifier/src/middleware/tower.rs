@@ -155,11 +155,11 @@ impl<R: From<String>> From<&Answer> for Response<R> {
     fn from(answer: &Answer) -> Self {
         let mut response = Self::new(R::from(answer.body()));
         *response.status_mut() =
-            StatusCode::from_u16(answer.status()).expect("an answer has a status of HTTP");
+            StatusCode::from_u16(answer.status()).expect("the status code is valid");
         for (name, value) in answer.headers() {
             response.headers_mut().insert(
                 name,
-                HeaderValue::try_from(value).expect("an answer's headers are visible ASCII"),
+                HeaderValue::try_from(value).expect("the header values are visible ASCII"),
             );
         }
         response

@@ -19,7 +19,7 @@ export function readAnswer({ status, headers, body }: HttpResponse): { readonly 
   if (status >= 200 && status < 300 && value !== undefined) return { value };
   const problem = (typeof value === "object" ? value : null) as Record<string, unknown> | null;
   const code = typeof problem?.code === "string" ? problem.code : "unexpected_response";
-  const message = typeof problem?.detail === "string" ? problem.detail : `a node has responded with the status ${status}, and not as Curfew does`;
+  const message = typeof problem?.detail === "string" ? problem.detail : `a node returned status ${status} with a body that is not a Curfew response`;
   const requestId = headers["x-request-id"];
   const details = { code, status, requestId: typeof requestId === "string" ? requestId : null, retryAfter: readSeconds(headers["retry-after"]) };
   return { error: toError(message, details), mayPass: RETRIED.includes(status) || code === "position_ahead" };

@@ -71,7 +71,7 @@ export class NodeCaller {
         if (typeof answer === "string") {
           firstReason ??= answer;
           // The deadline can cut the last try short, and its time-out must not hide a wrong certificate.
-          errors.push(unavailable(answer === firstReason ? answer : `${answer}; at the first try: ${firstReason}`));
+          errors.push(unavailable(answer === firstReason ? answer : `${answer}; on the first attempt: ${firstReason}`));
           continue;
         }
         if ("value" in answer) return answer.value;
@@ -79,7 +79,7 @@ export class NodeCaller {
         errors.push(answer.error);
       }
       const pauseMs = pauseAfter(errors, round);
-      const last = errors.at(-1) ?? unavailable("the time is over");
+      const last = errors.at(-1) ?? unavailable("the timeout expired");
       if (performance.now() + pauseMs >= deadline) throw withResponse(last);
       await sleep(pauseMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
     }
@@ -106,7 +106,7 @@ export class NodeCaller {
 
   #headers({ bearer, body, isWrite, idempotencyKey }: Call): Record<string, string> {
     if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
-      throw new LoginRequired("the credential has characters that no credential has", { code: "token_invalid", status: 401 });
+      throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
       authorization: `Bearer ${bearer ?? this.#settings.apiKey}`,
@@ -130,5 +130,5 @@ function pauseAfter(errors: readonly CurfewError[], round: number): number {
 }
 
 function unavailable(why: string): Unavailable {
-  return new Unavailable(`no node has answered: ${why}`, { code: NO_ANSWER, status: 503, retryAfter: 1 });
+  return new Unavailable(`no node responded: ${why}`, { code: NO_ANSWER, status: 503, retryAfter: 1 });
 }

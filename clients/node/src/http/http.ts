@@ -138,9 +138,9 @@ function reasonOf(error: unknown): string {
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  ECONNREFUSED: "nothing listens at its address",
+  ECONNREFUSED: "nothing is listening at its address",
   ECONNRESET: "it closed the connection",
-  ENOTFOUND: "its host name is not known",
+  ENOTFOUND: "its host name cannot be resolved",
   EHOSTUNREACH: "its host cannot be reached",
   EPROTO: "the TLS handshake failed; if the node has no certificate, begin its address with http://",
 };

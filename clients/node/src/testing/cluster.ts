@@ -34,7 +34,7 @@ export class TestCluster {
 
   /** Starts a session, as if the user had logged in with another browser. */
   login(userId: string, { factors = [], idToken, ...members }: TestLoginOptions = {}): TestLogin {
-    if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
+    if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
     const verified = factors.map((it) => (typeof it === "string" ? { method: it } : it));
     const stored = this.#store.start({ ...members, ...idTokenMember(idToken), user_id: userId, factors: verified });
     const cookie = [...this.#cookieNames].map((name) => `${name}=${stored.token}`).join("; ");

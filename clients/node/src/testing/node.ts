@@ -92,7 +92,7 @@ export class RunningNode {
 
   /** Sends a signal, such as `SIGSTOP`. */
   signal(name: `SIG${string}`): void {
-    if (this.#process === null) throw new Error("the node does not run; call restart() first");
+    if (this.#process === null) throw new Error("the node is not running; call restart() first");
     this.#process.kill(name as NodeJS.Signals);
   }
 
@@ -108,12 +108,12 @@ export class RunningNode {
   /** Starts the node again with its data and its ports, and waits until it is ready. */
   async restart(): Promise<void> {
     await this.kill();
-    if (this.#isStopped) throw new Error("the node was stopped, and its data is deleted; start a new one");
+    if (this.#isStopped) throw new Error("the node was stopped, and its data was deleted; start a new one");
     const running = this.#spawn();
     const deadline = performance.now() + START_MAX_MS;
     // The node of another test may have taken the port. It does not know this key.
     while (!((await this.#answers("/readyz")) && (await this.#answers("/admin/v1/policy")))) {
-      if (hasEnded(running)) throw this.#failure(`has ended with code ${running.exitCode ?? running.signalCode ?? ""}`);
+      if (hasEnded(running)) throw this.#failure(`exited with status ${running.exitCode ?? running.signalCode ?? ""}`);
       if (performance.now() > deadline) throw this.#failure(`is not ready after ${START_MAX_MS / 1000} s`);
       await sleep(20);
     }

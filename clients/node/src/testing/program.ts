@@ -9,10 +9,10 @@ export function findProgram(option: string | undefined): string {
   const named = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
   const found = named === undefined ? (fromPackage() ?? which("curfew")) : which(named);
   if (found !== undefined) return found;
-  if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} names ${named}, which is no program`);
+  if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} is not an executable: ${named}`);
   throw new SettingsError(
-    `the program curfew is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with that file of a release ` +
-      "(see docs/run/install.md of Curfew), or set CURFEW_BIN to the program",
+    `the curfew binary is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with the package from a release ` +
+      "(see Curfew's docs/run/install.md), or set CURFEW_BIN to the path of the binary",
   );
 }
 

@@ -62,7 +62,7 @@ export class Store {
   start(request: StartRequest & { replaces_token?: string | null }): Stored {
     checkMembers(request, START_MEMBERS);
     if (request.id_token != null && request.user_id == null) throw refuse(400, "invalid_field", "id_token is for a login; send it with user_id");
-    if (this.#sessions.size >= SESSIONS_MAX) throw lacks(`room for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
+    if (this.#sessions.size >= SESSIONS_MAX) throw lacks(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw refuse(400, "invalid_field", "ttl_seconds is out of range");
     const staff = request.actor ? this.require(request.actor).session : null;
@@ -120,18 +120,18 @@ export function refuse(status: number, code: string, detail: string): RequestRef
 }
 
 export function lacks(what: string): RequestRefused {
-  return refuse(501, "not_in_stand_in", `the stand-in of curfew/testing has no ${what}`);
+  return refuse(501, "not_in_stand_in", `the fake cluster in curfew/testing has no ${what}`);
 }
 
 /** A member that the stand-in ignored would let a test pass that fails with a node. */
 export function checkMembers(request: object, known: readonly string[]): void {
   const unknown = Object.entries(request).find(([name, value]) => value != null && !known.includes(name));
-  if (unknown !== undefined) throw lacks(`member ${unknown[0]} in this request; it knows ${known.join(", ")}`);
+  if (unknown !== undefined) throw lacks(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);
 }
 
 function checkClaims(claims: Members | null | undefined): Members | null | undefined {
   const reserved = RESERVED_CLAIMS.find((name) => name in (claims ?? {}));
-  if (reserved !== undefined) throw refuse(400, "invalid_field", `claims: JWTs use the name ${reserved} themselves; \`acr\` comes from the factors`);
+  if (reserved !== undefined) throw refuse(400, "invalid_field", `claims: the name ${reserved} is reserved in JWTs; \`acr\` comes from the factors`);
   return claims;
 }
 

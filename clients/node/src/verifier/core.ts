@@ -79,7 +79,7 @@ export class Core {
   verify(jwt: string): VerifiedSession {
     const now = this.clock.read();
     if (!isValid(this.#lease, now)) throw this.#stale("the verifier may have missed revocations", now);
-    if (this.#issuers.length === 0) throw this.#stale("no node has told the issuer yet", now);
+    if (this.#issuers.length === 0) throw this.#stale("no node has reported the issuer yet", now);
     try {
       const seen = this.#seen.get(jwt);
       const known = seen !== undefined && this.#isCurrent(seen) ? seen : this.#check(jwt, now);
@@ -130,7 +130,7 @@ export class Core {
     if (this.memory.isWithdrawn(parsed.kid)) throw new InvalidJwt("its key was withdrawn");
     const key = this.#keys.get(parsed.kid);
     if (key === undefined) {
-      if (this.keyRequests.unknown(now.bootUs)) throw this.#stale("the verifier fetches the keys of the cluster", now);
+      if (this.keyRequests.unknown(now.bootUs)) throw this.#stale("the verifier is fetching the cluster's keys", now);
       throw new InvalidJwt("no node knows its key");
     }
     checkSignature(parsed, key);
@@ -250,7 +250,7 @@ export class Core {
 }
 
 function asRefused(error: unknown): unknown {
-  return error instanceof InvalidJwt ? new Refused("token_invalid", `the JWT is refused: ${error.message}`) : error;
+  return error instanceof InvalidJwt ? new Refused("token_invalid", `the JWT was rejected: ${error.message}`) : error;
 }
 
 const ENDINGS: Readonly<Record<Ending, string>> = {

@@ -164,10 +164,10 @@ export class Verifier {
     const problem = this.#problem;
     if (problem instanceof KeyRefused) {
       const [code, status] = problem.status === 403 ? ["insufficient_scope", 403] : ["api_key_invalid", 401];
-      return new ApiKeyRefused(`the nodes refuse the API key: ${problem.message}`, { code, status, cause: problem });
+      return new ApiKeyRefused(`the nodes rejected the API key: ${problem.message}`, { code, status, cause: problem });
     }
     const why = this.#closing.signal.aborted ? "the verifier is closed" : `the verifier is not fresh after ${afterMs} ms`;
-    const last = problem === null ? "" : `; the last node was left because ${problem.message}`;
+    const last = problem === null ? "" : `; the last node failed because ${problem.message}`;
     return new Unavailable(why + last, { code: "verifier_stale", status: 503, retryAfter: 1, cause: problem ?? undefined });
   }
 }

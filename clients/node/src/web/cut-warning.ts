@@ -1,4 +1,4 @@
-const REMEDY = "so a download that ends with its session looks complete; send Content-Length, and let the client check it";
+const REMEDY = "so a download that is interrupted when its session ends looks complete; send Content-Length, and let the client check it";
 const warned = new Set<string>();
 
 /** Says once in a process that the client cannot see the cut of a download. */
@@ -9,7 +9,7 @@ function warn(cause: string, remedy = ""): void {
 }
 
 export function warnAboutRuntime(): void {
-  if ("bun" in process.versions) warn("Bun does not break a response");
+  if ("bun" in process.versions) warn("Bun cannot abort a response");
 }
 
 /** HTTP/1.0 has no chunks. Only the reset of a plain TCP connection breaks its body. */

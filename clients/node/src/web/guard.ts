@@ -36,7 +36,7 @@ export function makeGuard(options: GuardOptions): Guard {
 export function refuseAsGuardOfNest(guard: object): void {
   Object.assign(guard, {
     canActivate: (): never => {
-      throw new SettingsError("this function is no guard of Nest; pass `requireLogin()` of curfew/nest, with its parentheses");
+      throw new SettingsError("this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses");
     },
   });
 }

@@ -126,7 +126,7 @@ export class RequestSession {
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#do(async () => {
       const { checker, client, crossSite, loginDefaults } = this.#services;
-      if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
+      if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.check();
@@ -350,7 +350,7 @@ export class RequestSession {
   /** The node refuses a member of staff too, but with the code of an API key that lacks a scope. */
   #ownToken(): string {
     if (this.actor === null) return this.#token();
-    throw new CurfewError("a staff member acts as the user here; only the user may see and end devices", { code: "insufficient_scope", status: 403 });
+    throw new CurfewError("this is an impersonation session; only the user may list and log out devices", { code: "insufficient_scope", status: 403 });
   }
 
   async #do<Result>(action: () => Promise<Result>): Promise<Result> {

@@ -23,7 +23,7 @@ export function readStepUp(options: unknown, others: readonly string[] = []): St
   const { acr, maxAgeSeconds } = options as Record<string, unknown>;
   if (acr !== undefined && acr !== "aal1" && acr !== "aal2" && acr !== "aal3") throw new SettingsError('acr must be "aal1", "aal2" or "aal3"');
   if (maxAgeSeconds !== undefined && !(typeof maxAgeSeconds === "number" && Number.isFinite(maxAgeSeconds) && maxAgeSeconds >= 0)) {
-    throw new SettingsError("maxAgeSeconds must be a number from 0");
+    throw new SettingsError("maxAgeSeconds must be a non-negative number");
   }
   return { acr, maxAgeSeconds };
 }

@@ -128,7 +128,7 @@ test("a last time-out does not hide the first reason", async () => {
     if (tries++ === 0) response.destroy();
   });
   const client = new Client({ nodes: [node.url], apiKey, timeoutMs: 3_000 });
-  await assert.rejects(client.revoke({ user_id: "ada" }), /no response within \d+ ms; at the first try: it closed the connection/);
+  await assert.rejects(client.revoke({ user_id: "ada" }), /no response within \d+ ms; on the first attempt: it closed the connection/);
   client.close();
 });
 

@@ -39,7 +39,7 @@ test("a watch ends by every kind of revocation, but not by a change", async () =
 test("a refusal names the issuer that is expected", () => {
   const verifier = new TestVerifier();
   const foreign = verifier.sign(ADA, { iss: "https://other.example" });
-  assert.throws(() => verifier.core.verify(foreign), { code: "token_invalid", message: /another issuer than https:\/\/id\.example\.com$/ });
+  assert.throws(() => verifier.core.verify(foreign), { code: "token_invalid", message: /its issuer is not https:\/\/id\.example\.com$/ });
 });
 
 test("no caller can change what later callers see", () => {

@@ -85,7 +85,7 @@ for (const ending of ["is killed", "forgets to stop it"]) {
 
 test("the program is found in the documented order", async () => {
   const fake = (path: string, says: string): string => write(path, `#!/bin/sh\necho ${says}\nexit 7\n`);
-  const runs = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`ended with code 7. Its log:\n${name}`));
+  const runs = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
   const path = process.env.PATH ?? "";
   process.chdir(folder);
   delete process.env.CURFEW_BIN;
@@ -99,7 +99,7 @@ test("the program is found in the documented order", async () => {
     await runs(name);
   }
   process.env.CURFEW_BIN = join(folder, "variable");
-  await assert.rejects(startNode(), /CURFEW_BIN names/);
+  await assert.rejects(startNode(), /CURFEW_BIN is not an executable/);
   fake("variable", "variable");
   await runs("variable");
   await runs("option", { program: fake("option", "option") });

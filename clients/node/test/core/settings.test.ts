@@ -42,7 +42,7 @@ test("the CA comes from a file, too", () => {
   writeFileSync(file, `\uFEFF${pem}\r\n`);
   assert.equal(read(), pem);
   writeFileSync(file, "");
-  assert.throws(read, /CURFEW_CA_FILE has no certificate/);
+  assert.throws(read, /CURFEW_CA_FILE contains no PEM certificate/);
   rmSync(folder, { recursive: true });
   assert.throws(read, /CURFEW_CA_FILE.*ENOENT/);
 });

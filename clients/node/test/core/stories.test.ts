@@ -194,7 +194,7 @@ test("a verifier may start before its node", { skip: noNode }, async () => {
   const [node] = cluster.nodes;
   await node?.kill();
   const verifier = new Verifier(cluster.settings);
-  await assert.rejects(verifier.ready({ timeout: 500 }), { name: "Unavailable", message: /nothing listens/ });
+  await assert.rejects(verifier.ready({ timeout: 500 }), { name: "Unavailable", message: /nothing is listening/ });
   await node?.restart();
   await verifier.ready({ timeout: 3_000 });
   verifier.close();

@@ -75,7 +75,7 @@ test("plain CacheInterceptor gets a warning at the start", async (t) => {
 
 test("Nest 10 can skip no wrong guard", () => {
   for (const guard of [requireLogin, ...[forExpress, forFastify].flatMap((it) => [it.requireLogin, it.requireLogin()])]) {
-    assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /no guard of Nest/);
+    assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /not a Nest guard/);
   }
 });
 

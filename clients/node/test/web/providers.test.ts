@@ -82,7 +82,7 @@ describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
       [signed({ aud: "forum" }), 500, /id_token has the iss and aud of no provider/],
       ["", 500, /idToken is empty/],
       [null, 500, /idToken is null/],
-      [{ late }, 500, /idToken is of the type object/],
+      [{ late }, 500, /idToken is of type object/],
     ] as const;
     for (const [idToken, status, message] of cases) {
       const page = await logIn(browser, idToken);

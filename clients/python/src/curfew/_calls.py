@@ -68,9 +68,9 @@ def check_id_token(options: Mapping[str, Any]) -> None:
     """Raises unless the ID token is absent or a text. A node takes ``None`` for absent, and would link nothing."""
     if "id_token" not in options:
         return
-    advice = "pass the ID token as the text that the provider has sent, or leave it out"
+    advice = "pass the ID token as the string that the identity provider sent, or omit it"
     if not isinstance(options["id_token"], str):
-        raise TypeError(f"id_token is of the type {type(options['id_token']).__name__}; {advice}")
+        raise TypeError(f"id_token is of type {type(options['id_token']).__name__}; {advice}")
     if not options["id_token"]:
         raise ValueError(f"id_token is empty; {advice}")
 
@@ -168,7 +168,7 @@ def attempts(
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last try short, and its time-out must not hide a wrong certificate.
-                before = "" if str(response) == first_reason else f"; at the first try: {first_reason}"
+                before = "" if str(response) == first_reason else f"; on the first attempt: {first_reason}"
                 nodes.failed(node)
                 troubles.append(_no_answer(f"{response}{before}"))
                 continue
@@ -189,14 +189,14 @@ def attempts(
         if waits and len(waits) == len(troubles):
             pause = max(pause, min(waits))
         if not troubles or time.monotonic() + pause >= deadline:
-            raise troubles[-1] if troubles else _no_answer(f"the time-out of {settings.timeout:g} s has passed")
+            raise troubles[-1] if troubles else _no_answer(f"the timeout of {settings.timeout:g} s expired")
         yield Pause(pause)
         rounds += 1
 
 
 def _headers(call: Call, settings: Settings) -> dict[str, str]:
     if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
-        raise LoginRequired("the session token has characters that no token has", code="token_invalid", status=401)
+        raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
     headers = {"Authorization": f"Bearer {call.bearer or settings.api_key}", "Accept": "application/json"}
     if call.body is not None:
         headers["Content-Type"] = "application/json"
@@ -221,7 +221,7 @@ def _result(response: Response) -> Any:
 
 
 def _no_answer(why: str) -> Unavailable:
-    return Unavailable(f"no node has answered: {why}", code="no_answer")
+    return Unavailable(f"no node responded: {why}", code="no_answer")
 
 
 def error_of(response: Response, problem: dict[str, Any]) -> CurfewError:
@@ -239,7 +239,7 @@ def error_of(response: Response, problem: dict[str, Any]) -> CurfewError:
     else:
         kind = RequestRefused
     return kind(
-        str(problem.get("detail") or f"a node has answered with the status {status}, and not as Curfew does"),
+        str(problem.get("detail") or f"a node returned status {status} with a body that is not a Curfew response"),
         code=code,
         status=status,
         request_id=problem.get("request_id") or response.headers.get("X-Request-Id"),

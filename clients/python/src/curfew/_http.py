@@ -211,5 +211,5 @@ def read(response: httpx.Response, silence: float) -> Iterator[bytes]:
 def _reason(error: httpx.TransportError) -> str:
     """What went wrong, without the URL."""
     if isinstance(error, httpx.TimeoutException):
-        return "it did not answer in time"
+        return "it did not respond in time"
     return str(error) or type(error).__name__

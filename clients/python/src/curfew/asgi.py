@@ -143,8 +143,8 @@ def login_required(
     def protect(app: App) -> App:
         if _is_view(app):
             raise wrong_setting(
-                f"login_required of curfew.asgi wraps an application with (scope, receive, send), and {app.__name__} "
-                "is a view; pass the guard as middleware of the route, or call `require` of the session in the view"
+                f"login_required from curfew.asgi wraps an application with (scope, receive, send), and {app.__name__} "
+                "is a view; pass the guard as route middleware, or call the session's `require` in the view"
             )
 
         async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
@@ -186,7 +186,7 @@ def session_of(scope: Any) -> AsyncSession:
     """Internal. Returns the session of a request."""
     session = scope.get("state", {}).get("curfew")
     if not isinstance(session, AsyncSession):
-        raise RuntimeError("this request did not pass CurfewMiddleware; add it to the application")
+        raise RuntimeError("this request did not pass through CurfewMiddleware; add it to the application")
     return session
 
 

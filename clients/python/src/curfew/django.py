@@ -223,7 +223,7 @@ def _marks_of_ninja() -> frozenset[str]:
     sys.modules["ninja"].Router().get("/")(view)
     if not vars(view):
         logging.getLogger("curfew").warning(
-            "with this version of Django Ninja, a guard above a route is not found, and guards nothing; "
+            "with this version of Django Ninja, a guard above a route cannot be detected and guards nothing; "
             "check that each login_required is below its route decorator"
         )
     return frozenset(vars(view))
@@ -235,7 +235,7 @@ def session_of(request: object) -> DjangoSession:
     if not isinstance(session, DjangoSession):
         if isinstance(request, View):
             raise RuntimeError("login_required cannot guard a method; write `@method_decorator(login_required)`")
-        raise RuntimeError("this request did not pass curfew.django.CurfewMiddleware; add it to MIDDLEWARE")
+        raise RuntimeError("this request did not pass through curfew.django.CurfewMiddleware; add it to MIDDLEWARE")
     return session
 
 

@@ -216,7 +216,7 @@ def login_required(
         if inspect.isclass(view):
             raise wrong_setting("login_required cannot guard a class; give the class `decorators = [login_required]`")
         if hasattr(view, "_ninja_operation"):
-            raise wrong_setting("this is a route of Django Ninja; import login_required from curfew.django")
+            raise wrong_setting("this is a Django Ninja route; import login_required from curfew.django")
 
         @functools.wraps(view)
         def guarded(*arguments: P.args, **options: P.kwargs) -> T:

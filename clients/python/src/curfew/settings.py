@@ -28,7 +28,7 @@ STAND_IN_KEY = "key-of-the-stand-in"
 """What is made under a stand-in needs no API key. This one is never sent to a node."""
 _CREATE_KEY = (
     "run `curfew applications add NAME`, then set the variables that it prints "
-    "(CURFEW_KEY_FILE can name a file with the key, in place of CURFEW_API_KEY)"
+    "(instead of CURFEW_API_KEY, you can set CURFEW_KEY_FILE to a file that contains the key)"
 )
 
 
@@ -94,7 +94,7 @@ class Settings:
             return ssl.create_default_context(cadata=self.ca)
         except (ssl.SSLError, ValueError, TypeError) as error:
             raise wrong_setting(
-                "ca has no certificate that can be read; pass the text of a PEM file, or set CURFEW_CA_FILE to the file"
+                "ca has no readable certificate; pass the contents of a PEM file, or set CURFEW_CA_FILE to its path"
             ) from error
 
 
@@ -109,7 +109,7 @@ def check_options(options: Mapping[str, Any]) -> None:
         raise wrong_setting("timeout must be more than 0 seconds")
     for name in ("api_key", "issuer", "audience", "ca"):
         if not isinstance(options.get(name), (str, type(None))):
-            raise wrong_setting(f"{name} must be a text")
+            raise wrong_setting(f"{name} must be a string")
     if (nodes := options.get("nodes")) and not isinstance(nodes, Iterator):  # An iterator can be read only once.
         _nodes(nodes)
 
@@ -139,7 +139,7 @@ def _api_key(given: str | None) -> str:
     if not key:
         raise key_is_missing()
     if not re.fullmatch("[!-~]+", key):
-        raise wrong_setting(f"the API key has characters that no API key has; {_CREATE_KEY}")
+        raise wrong_setting(f"the API key contains invalid characters; {_CREATE_KEY}")
     return key
 
 
@@ -153,10 +153,10 @@ def _file_in(variable: str) -> str:
         utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         text = _text(content.decode("utf-16" if utf16 else "utf-8"))
     except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is no text"
+        reason = error.strerror if isinstance(error, OSError) else "it is not a text file"
         raise wrong_setting(f"the file in {variable} cannot be read: {path}: {reason}") from None
     if not text:
-        raise wrong_setting(f"the file in {variable} is empty: {path}; name another file")
+        raise wrong_setting(f"the file in {variable} is empty: {path}; specify another file")
     return text
 
 
@@ -179,7 +179,7 @@ def _node(url: str) -> str:
         raise wrong_setting(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
     place = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"
     if parts.username is not None or parts.password is not None:
-        raise wrong_setting(f"the URL of the node {place} has a user name or password; remove it, and use an API key")
+        raise wrong_setting(f"the URL of the node {place} has a username or password; remove it, and use an API key")
     if parts.path not in ("", "/") or parts.query or parts.fragment:
         raise wrong_setting(f"the URL of the node {place} has a path; remove what follows the host and port")
     return place

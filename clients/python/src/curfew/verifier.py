@@ -139,7 +139,7 @@ class Verifier:
                     message = "the API key lacks the scope revocations:read; create another one with this scope"
                     raise ApiKeyRefused(message, code="insufficient_scope", status=403)
                 if feed.refused_status:
-                    message = "the nodes do not know the API key; check CURFEW_API_KEY or CURFEW_KEY_FILE"
+                    message = "the nodes do not recognize the API key; check CURFEW_API_KEY or CURFEW_KEY_FILE"
                     raise ApiKeyRefused(message, code="api_key_invalid", status=401)
                 left = deadline - time.monotonic()
                 if left <= 0 or self._is_closed:

@@ -256,7 +256,7 @@ def test_guards_without_their_middleware_fail() -> None:
         flask.test_client().get("/")
     outside: Any = asgi.login_required(asgi.CurfewMiddleware(FastAPI()))
     for app in (outside, *(shop(it) for it in (Depends(fastapi.login_required), fastapi.require(acr="aal2")))):
-        with pytest.raises(RuntimeError, match="did not pass CurfewMiddleware"):
+        with pytest.raises(RuntimeError, match="did not pass through CurfewMiddleware"):
             TestClient(app).get("/")
 
 

@@ -112,8 +112,8 @@ def test_refused_login_keeps_the_earlier_session(provider: Provider, app: Flask)
     for id_token, kind, message in [
         (provider.sign(aud="forum"), RequestRefused, "id_token has the iss and aud of no provider"),
         ("", ValueError, "id_token is empty"),
-        (None, TypeError, "id_token is of the type NoneType"),
-        ([late], TypeError, "id_token is of the type list"),
+        (None, TypeError, "id_token is of type NoneType"),
+        ([late], TypeError, "id_token is of type list"),
     ]:
         with pytest.raises(kind, match=message) as raised:
             browser.post("/login", json={"id_token": id_token})

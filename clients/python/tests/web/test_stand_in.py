@@ -195,7 +195,7 @@ def test_clients_and_verifiers_use_the_stand_in() -> None:
         assert ended == ["session_revoked"]
         with pytest.raises(Refused, match="revoked"):
             verifier.verify(jwt)
-        with pytest.raises(NotImplementedError, match="does not have GET /v1/revocations"):
+        with pytest.raises(NotImplementedError, match="does not support GET /v1/revocations"):
             client.request("GET", "/v1/revocations")
         curfew.is_available = False
         with pytest.raises(Unavailable):

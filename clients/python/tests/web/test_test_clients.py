@@ -46,7 +46,7 @@ def test_client_of_fastapi(cluster: Cluster) -> None:
             assert client.get("/").status_code == 401
             assert client.post("/login").is_success
             assert client.get("/").json() == "ada"
-            with pytest.raises(TypeError, match="not empty"):
+            with pytest.raises(TypeError, match="non-empty"):
                 client.post("/login?user=")
 
 

@@ -44,12 +44,12 @@ export class Message {
   }
 
   text(name: string): string {
-    return this.optionalText(name) ?? this.#refuse(name, "a text");
+    return this.optionalText(name) ?? this.#refuse(name, "a string");
   }
 
   optionalText(name: string): string | null {
     const value = this.#members[name] ?? null;
-    return value === null || typeof value === "string" ? value : this.#refuse(name, "a text");
+    return value === null || typeof value === "string" ? value : this.#refuse(name, "a string");
   }
 
   integer(name: string): number {
@@ -123,7 +123,7 @@ export class Message {
   }
 
   #refuse(name: string, expected: string): never {
-    throw new UnreadableMessage(`the member ${name} of a message is not ${expected}`);
+    throw new UnreadableMessage(`the field ${name} of a message is not ${expected}`);
   }
 }
 

@@ -133,7 +133,7 @@ export class Tracker {
   }
 
   #event({ name, data, id }: ServerEvent): void {
-    if ((name === "hello") === (this.#stream !== null)) throw new UnreadableMessage("the stream does not begin with its only hello");
+    if ((name === "hello") === (this.#stream !== null)) throw new UnreadableMessage("the stream must have exactly one hello, as its first event");
     const now = this.#core.clock.read();
     if (name === "hello") this.#hello(Message.parse(data), id !== null, now);
     else if (name === "heartbeat") this.#heartbeat(Message.parse(data).pulse(), now);
@@ -143,7 +143,7 @@ export class Tracker {
     else if (name === "keys") this.#core.keyRequests.changed();
     if (id === null) return;
     const position = readPosition(id);
-    if (position.cluster !== this.#stream?.cluster) throw new UnreadableMessage("an event is from another cluster than the hello");
+    if (position.cluster !== this.#stream?.cluster) throw new UnreadableMessage("an event is from a different cluster than the hello");
     this.#position = position;
   }
 
@@ -185,7 +185,7 @@ export class Tracker {
   }
 
   #resync(position: Position): void {
-    if (position.cluster !== this.#cluster) throw new UnreadableMessage("a resync is from another cluster than the hello");
+    if (position.cluster !== this.#cluster) throw new UnreadableMessage("a resync is from a different cluster than the hello");
     this.#core.doubtTime();
     // The response to an earlier request may still have the old time.
     this.#asked.clear();
@@ -224,7 +224,7 @@ export class Tracker {
   }
 
   #listed(position: Position, now: Reading): void {
-    if (position.index < (this.#owed ?? 0)) throw new UnreadableMessage("the list ends before the stream went on; its node is behind");
+    if (position.index < (this.#owed ?? 0)) throw new UnreadableMessage("the list ends before the position where the stream resumed; the node that sent it is behind");
     [this.#owed, this.#isFull] = [null, false];
     this.#stream?.listed(now);
     if (this.#position === null || this.#position.index < position.index) this.#position = position;

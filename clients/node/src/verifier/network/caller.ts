@@ -82,5 +82,5 @@ function good<Response extends { readonly status: number }>(response: Response):
   const { status } = response;
   if (status === 200) return response;
   if (status === 401 || status === 403) throw new KeyRefused(status);
-  throw status === 400 ? new BadRequest("it responded with the status 400") : new NodeError(`it responded with the status ${status}`);
+  throw status === 400 ? new BadRequest("it responded with status 400") : new NodeError(`it responded with status ${status}`);
 }

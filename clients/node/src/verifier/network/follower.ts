@@ -88,7 +88,7 @@ export class Follower {
       cursor = tracker.list(await caller.list(node, query));
       if (cursor === null) return;
     }
-    throw new NodeError("its list of revocations has no end");
+    throw new NodeError("its list of revocations has too many pages");
   }
 
   /** A new nonce, for a request that leaves now. */

@@ -20,7 +20,7 @@ const ACK_PAUSE_MS = 1_000;
 /** The longest patience with heartbeats that renew nothing, milliseconds. */
 const PATIENCE_MAX_MS = 8_000;
 
-const SILENT = "it has fallen silent";
+const SILENT = "it stopped sending events";
 
 /** The node works, but its heartbeats do not keep the verifier fresh. */
 export class NotFresh extends NodeError {}
@@ -74,7 +74,7 @@ export class Subscription {
       this.#response.on("data", (bytes: Buffer) => {
         this.#read(bytes);
       });
-      for (const event of ["end", "error", "close"]) this.#response.on(event, () => this.#end?.(new NodeError("it ended the stream")));
+      for (const event of ["end", "error", "close"]) this.#response.on(event, () => this.#end?.(new NodeError("it closed the stream")));
       signal.addEventListener("abort", abort, { once: true });
       if (signal.aborted) abort();
     });

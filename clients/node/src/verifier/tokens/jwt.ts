@@ -62,7 +62,7 @@ export function parseJwt(jwt: unknown): ParsedJwt {
   if (members === undefined) throw new InvalidJwt("its header cannot be read");
   const { kid, alg, typ } = members;
   if (typeof typ !== "string" || !TYP.test(typ)) throw new InvalidJwt("typ in its header is not at+jwt");
-  if (FORBIDDEN.some((name) => Object.hasOwn(members, name))) throw new InvalidJwt("its header has a member that is not allowed");
+  if (FORBIDDEN.some((name) => Object.hasOwn(members, name))) throw new InvalidJwt("its header has a field that is not allowed");
   if (!isKid(kid) || typeof alg !== "string") throw new InvalidJwt("its header has no valid kid and alg");
   return { kid, alg, signed: Buffer.from(whole.slice(0, whole.lastIndexOf(".")), "latin1"), payload, signature };
 }
@@ -75,8 +75,8 @@ function decode(text: string): Buffer | null {
 
 /** Checks the signature, with the algorithm of the key. */
 export function checkSignature(jwt: ParsedJwt, key: PublicKey): void {
-  if (jwt.alg !== key.alg) throw new InvalidJwt("alg in its header is not that of its key");
-  if (!key.hasSigned(jwt.signed, jwt.signature)) throw new InvalidJwt("its signature is wrong");
+  if (jwt.alg !== key.alg) throw new InvalidJwt("alg in its header does not match its key");
+  if (!key.hasSigned(jwt.signed, jwt.signature)) throw new InvalidJwt("its signature is invalid");
 }
 
 /** Reads the claims, and checks all that do not depend on the time. */
@@ -85,13 +85,13 @@ export function readClaims(payload: Uint8Array, issuers: readonly string[], audi
   if (object === null) throw new InvalidJwt("its claims cannot be read");
   const { members, integral } = object;
   if (typeof members.iss !== "string" || !issuers.includes(members.iss)) {
-    throw new InvalidJwt(`it is from another issuer than ${issuers.join(" or ")}`);
+    throw new InvalidJwt(`its issuer is not ${issuers.join(" or ")}`);
   }
   const audiences = Array.isArray(members.aud) ? (members.aud as unknown[]) : [members.aud];
-  if (!audiences.every(isText) || !audiences.includes(audience)) throw new InvalidJwt(`it is for another audience than ${audience}`);
-  if (Object.hasOwn(members, "cnf")) throw new InvalidJwt("it is bound to a key, so it is no bearer token");
+  if (!audiences.every(isText) || !audiences.includes(audience)) throw new InvalidJwt(`its audience does not include ${audience}`);
+  if (Object.hasOwn(members, "cnf")) throw new InvalidJwt("it is bound to a key, so it is not a bearer token");
   const text = ["sub", "client_id", "jti"].find((name) => !isText(members[name]));
-  if (text !== undefined) throw new InvalidJwt(`its claim ${text} is not a text`);
+  if (text !== undefined) throw new InvalidJwt(`its claim ${text} is not a string`);
   if (!isSessionId(members.sid)) throw new InvalidJwt("its claim sid is not a session id");
   const optional = Object.hasOwn(members, "nbf") ? ["nbf"] : [];
   const integer = ["exp", "iat", "rev", ...optional].find((name) => !isInteger(integral[name]));

@@ -59,7 +59,7 @@ export class CookieState {
   /** Throws if the response takes no cookie any more. Call it before the session changes. */
   check(): void {
     if (!this.#response.hasBegun()) return;
-    const message = "the response has begun and takes no cookie; log in or out before you send anything";
+    const message = "the response has already started, so the cookie cannot be set; log in or out before you send anything";
     throw new CurfewError(message, { code: "response_begun", status: 500 });
   }
 

@@ -28,7 +28,7 @@ export class CrossSitePolicy {
     this.#sites = [...this.#origins].map((origin) => siteOf(hostnameOf(origin)));
     this.#paths = readList("crossSitePaths", crossSitePaths);
     const wrong = this.#paths.find((path) => !/^\/[^?#*]*$/.test(path));
-    if (wrong !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(wrong)} is no path; write one like /callback`);
+    if (wrong !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(wrong)} is not a path; use the form /callback`);
   }
 
   trusts(origin: string): boolean {
@@ -94,14 +94,14 @@ function siteOf(hostname: string): string {
 
 function readList(name: string, list: unknown): string[] {
   if (Array.isArray(list) && list.every((item) => typeof item === "string")) return [...list];
-  throw new SettingsError(`${name} must be an array of texts`);
+  throw new SettingsError(`${name} must be an array of strings`);
 }
 
 function readOrigin(text: string): string {
   const origin = URL.canParse(text) && !text.includes("*") ? new URL(text).origin : "null";
-  if (origin.includes(",")) process.emitWarning(`trustedOrigins: ${JSON.stringify(text)} matches no page; give each origin a text of its own`);
+  if (origin.includes(",")) process.emitWarning(`trustedOrigins: ${JSON.stringify(text)} matches no page; pass each origin as a separate string`);
   if (origin !== "null") return origin;
   // `URL` has no origin for the scheme of an app or an extension, such as `capacitor://localhost`.
   if (/^[a-z][a-z\d+.-]*:\/\/[\w.-]+(?::\d+)?\/?$/i.test(text)) return text.toLowerCase().replace(/\/$/, "");
-  throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is no origin; write one like https://shop.example.com`);
+  throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is not an origin; use the form https://shop.example.com`);
 }

@@ -36,16 +36,16 @@ export class SessionCookie {
   constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy) {
     if (secure !== undefined && typeof secure !== "boolean") throw new SettingsError("secure must be true or false");
     if (secure === false && (crossSite.sameSite === "none" || /^__(?:host|secure)-/i.test(cookie ?? ""))) {
-      throw new SettingsError("secure: browsers refuse a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
+      throw new SettingsError("secure: browsers reject a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
     }
     if (cookie !== undefined && (typeof cookie !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(cookie))) {
-      throw new SettingsError("cookie: a name of a cookie has only letters, digits, `-` and `_`");
+      throw new SettingsError("cookie: a cookie name may contain only letters, digits, `-` and `_`");
     }
     if (domain !== undefined && (typeof domain !== "string" || !/^\.?[a-z\d-]+(?:\.[a-z\d-]+)*$/i.test(domain))) {
       throw new SettingsError("domain: write only the domain, for example example.com");
     }
     if (domain !== undefined && cookie?.startsWith("__Host-") === true) {
-      throw new SettingsError("cookie: browsers refuse a `__Host-` cookie with a domain; begin its name with `__Secure-`");
+      throw new SettingsError("cookie: browsers reject a `__Host-` cookie with a domain; begin its name with `__Secure-`");
     }
     this.#crossSite = crossSite;
     this.#secure = secure ?? null;

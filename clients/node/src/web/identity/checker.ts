@@ -145,7 +145,7 @@ export class SessionChecker {
       const { sid, sub, curfew_change = 0 } = core.checkWithoutLease(jwt);
       const { session, session_jwt } = await this.#authenticate({ session_jwt: jwt });
       if (session.status !== "active" || session.session_id !== sid || session.user_id !== sub) {
-        throw new Refused("token_invalid", "the node knows another session for the JWT");
+        throw new Refused("token_invalid", "the node returned a different session for the JWT");
       }
       if ((readJwt(session_jwt).claims.curfew_change ?? 0) > curfew_change) {
         throw new Refused("session_changed", "the session has changed; get a new JWT with the session token");

@@ -5,7 +5,7 @@ import type { ActiveSession } from "./checker.js";
 /** Reads a JWT without checking it. Use it only for a JWT that a node vouches for. */
 export function readJwt(jwt: string): ActiveSession {
   const claims = peekClaims(jwt);
-  if (claims === null) throw new LoginRequired("the credential is no JWT of Curfew", { code: "token_invalid", status: 401 });
+  if (claims === null) throw new LoginRequired("the credential is not a Curfew JWT", { code: "token_invalid", status: 401 });
   return { userId: claims.sub, sessionId: claims.sid, claims, expiresAt: new Date(claims.exp * 1000), jwt };
 }
 

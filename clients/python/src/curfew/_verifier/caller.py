@@ -52,7 +52,7 @@ class Caller:
             try:
                 wait_us = min(self._keys(), self._ack())
             except Exception:
-                log.exception("a request beside the stream has failed")
+                log.exception("a background request failed")
                 wait_us = _us(ACK_RETRY_SECONDS)
             feed.calls_due.wait(min(max(wait_us / 1_000_000, 0), KEYS_SECONDS))
         self._sender.close()
@@ -92,7 +92,7 @@ class Caller:
                     core.set_keys(response.body, wanted)
                 return True
             except KeysError as error:
-                log.error("refused the public keys of %s: %s", node, error)
+                log.error("rejected the public keys from %s: %s", node, error)
             except (NodeError, StatusError) as error:
                 log.info("no public keys from %s: %s", node, error)
         if outdated and not core.keys:
@@ -140,7 +140,7 @@ class Caller:
             with feed.lock:
                 feed.tracker.read_ack(response.body, ack, feed.clocks.read())
         except (NodeError, StatusError, FeedError) as error:
-            log.debug("an acknowledgement has failed: %s", error)
+            log.debug("an acknowledgement failed: %s", error)
             self._ack_retry_us = self._now_us() + _us(about(ACK_RETRY_SECONDS))
         self._ack_planned_us, self._anchor_us = 0, _us(about(ANCHOR_SECONDS))
         return 0

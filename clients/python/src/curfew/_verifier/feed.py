@@ -26,7 +26,7 @@ SCOPES = "session, user, all, key, change"
 """The scopes of revocations that this release knows."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
-NO_ANSWER_YET = "no node has answered yet"
+NO_ANSWER_YET = "no node has responded yet"
 log = logging.getLogger("curfew")
 
 
@@ -34,7 +34,7 @@ class StatusError(Exception):
     """A node has refused a request."""
 
     def __init__(self, status: int) -> None:
-        super().__init__(f"it answered with the status {status}")
+        super().__init__(f"it responded with status {status}")
         self.status = status
 
 
@@ -116,7 +116,7 @@ class Feed:
             try:
                 callback(code)
             except Exception:
-                log.exception("the callback of a watch has failed")
+                log.exception("a watch callback failed")
 
     def ask(self) -> str:
         """A new nonce, for a request that leaves now."""
@@ -147,7 +147,7 @@ class Feed:
             self.call_watches()
             if is_complete:
                 return
-        raise NodeError("the list of revocations has no end")
+        raise NodeError("the list of revocations has too many pages")
 
 
 def good(response: Response) -> Response:

@@ -28,7 +28,7 @@ class BetterNodeError(Exception):
     """The stream was silent or did not keep the verifier fresh, and a node is better."""
 
     def __init__(self, node: str, *, is_behind: bool) -> None:
-        super().__init__("it is not up to date" if is_behind else "it has fallen silent")
+        super().__init__("it is not up to date" if is_behind else "it stopped sending events")
         self.node = node
         self.is_behind = is_behind
 
@@ -72,7 +72,7 @@ class Follower:
                 trouble = str(error)
             except Exception as error:
                 if not feed.is_closed:
-                    log.exception("following %s has failed", node)
+                    log.exception("following %s failed", node)
                 trouble = type(error).__name__
             self._leave(node, trouble, refused)
             if not feed.is_closed:
@@ -99,12 +99,12 @@ class Follower:
         count = len(self._nodes.urls)
         refused_by_all = refused if self._nodes.refused + 1 >= count else None
         if refused_by_all:
-            reason = "it lacks the scope revocations:read" if refused_by_all == 403 else "they do not know it"
-            log.error("the nodes refuse the API key: %s (%s)", reason, feed.trouble)
+            reason = "it lacks the scope revocations:read" if refused_by_all == 403 else "it is unknown"
+            log.error("the nodes rejected the API key: %s (%s)", reason, feed.trouble)
         elif self._nodes.failed + 1 == count:
-            log.warning("no node can be followed; soon every JWT is refused as verifier_stale (%s)", feed.trouble)
+            log.warning("no node can be followed; every JWT will soon be rejected as verifier_stale (%s)", feed.trouble)
         else:
-            log.info("left %s: %s", node, trouble)
+            log.info("disconnected from %s: %s", node, trouble)
         # Only now may `ready` raise, so that the log has the reason by then.
         feed.refused_status = refused_by_all
         feed.notify()

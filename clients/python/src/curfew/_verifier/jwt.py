@@ -58,7 +58,7 @@ def parse(jwt: str) -> ParsedJwt:
     # An absent header is `None` in a service that does not check its types.
     match = _FORM.fullmatch(jwt) if isinstance(jwt, str) and len(jwt) <= JWT_MAX else None
     if match is None:
-        raise InvalidJwtError("it has not the form of a JWT")
+        raise InvalidJwtError("it does not have the form of a JWT")
     header, payload, signature = match.groups()
     if not (is_canonical(header) and is_canonical(payload) and is_canonical(signature)):
         raise InvalidJwtError("a part is not canonical base64url")
@@ -86,9 +86,9 @@ def read_header(text: str) -> tuple[str, str]:
     if not isinstance(kid, str) or not KID.fullmatch(kid):
         raise InvalidJwtError("its `kid` is missing or malformed")
     if not isinstance(typ, str) or not typ.isascii() or typ.lower() not in _TYPES:
-        raise InvalidJwtError("its `typ` is another one than that of an access token")
+        raise InvalidJwtError("its `typ` is not an access token type")
     if not isinstance(alg, str) or not _FORBIDDEN.isdisjoint(header):
-        raise InvalidJwtError("its header has a member that is not allowed, or no `alg`")
+        raise InvalidJwtError("its header has a field that is not allowed, or no `alg`")
     return kid, alg
 
 
@@ -103,10 +103,10 @@ def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, le
     if audience not in _audiences(claims.get("aud")):
         raise InvalidJwtError("the JWT is for another audience")
     if "cnf" in claims:
-        raise InvalidJwtError("the JWT is bound to a key, so it is no bearer token")
+        raise InvalidJwtError("the JWT is bound to a key, so it is not a bearer token")
     for name in ("sub", "client_id", "jti"):
         if not isinstance(claims.get(name), str) or not claims[name]:
-            raise InvalidJwtError(f"`{name}` must be a text")
+            raise InvalidJwtError(f"`{name}` must be a string")
     session_id = claims.get("sid")
     if not isinstance(session_id, str) or not SESSION_ID.fullmatch(session_id):
         raise InvalidJwtError("`sid` must be a session id")

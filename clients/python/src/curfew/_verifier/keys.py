@@ -67,7 +67,7 @@ class Keys:
         for jwk in listed:
             kid = jwk.get("kid") if isinstance(jwk, dict) else None
             if not isinstance(kid, str) or not KID.fullmatch(kid) or kid in keys:
-                raise KeysError("the `kid` of a key is missing or malformed, or two keys have it")
+                raise KeysError("the `kid` of a key is missing or malformed, or two keys share it")
             keys[kid] = _read_key(kid, jwk)
         return cls({kid: key for kid, key in keys.items() if key}, jwks)
 
@@ -85,11 +85,11 @@ class Keys:
         """Raises unless the key with this ``kid`` has signed the JWT."""
         key = self._keys[kid]
         if key.alg != alg:
-            raise InvalidJwtError("its `alg` is not that of the key")
+            raise InvalidJwtError("its `alg` does not match the key")
         try:
             key.check(decode(jwt.signature), f"{jwt.header}.{jwt.payload}".encode())
         except (InvalidSignature, ValueError):
-            raise InvalidJwtError("its signature is wrong") from None
+            raise InvalidJwtError("its signature is invalid") from None
         if len(self._headers) < HEADERS_MAX:
             self._headers[jwt.header] = kid, alg
 
@@ -105,7 +105,7 @@ def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
     if jwk.get("use", "sig") != "sig" or not may_verify:
         raise KeysError(f"the key {kid} is not for signatures")
     if not isinstance(alg, str) or _ALGORITHMS[alg][:2] != (kty, None if kty == "RSA" else jwk.get("crv")):
-        raise KeysError(f"the key {kid} has no `alg`, or one that does not fit it")
+        raise KeysError(f"the key {kid} has no `alg`, or one that does not match its type")
     try:
         return Key(alg, _ALGORITHMS[alg][2](jwk))
     except (ValueError, UnsupportedAlgorithm):

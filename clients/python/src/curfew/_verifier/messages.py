@@ -76,7 +76,7 @@ class Message:
         try:
             self.members = read_object(text, DEPTH_MAX)
         except NotStrictError:
-            raise FeedError("a message of a node is not one unambiguous JSON object") from None
+            raise FeedError("a message from a node is not one unambiguous JSON object") from None
 
     def integer(self, name: str) -> int:
         """A whole number from 0 to 2^53."""
@@ -164,7 +164,7 @@ def _integer(it: dict[str, Any], name: str) -> int:
 def _text(it: dict[str, Any], name: str) -> str:
     value = it.get(name)
     if not isinstance(value, str):
-        raise FeedError(f"`{name}` must be a text")
+        raise FeedError(f"`{name}` must be a string")
     return value
 
 

@@ -73,7 +73,7 @@ class Scout:
                 elif not health.is_closed:
                     health.changed.wait(self._patience_left())
         except Exception:
-            log.exception("the search for a better node has failed")
+            log.exception("the search for a better node failed")
         finally:
             if not health.is_closed:
                 health.interrupt()

@@ -138,13 +138,13 @@ class Tracker:
             raise FeedError("the list comes from two clusters")
         self._enter(position.cluster)
         if not self._add(revocations, now):
-            raise FeedError("there is no room for all revocations")
+            raise FeedError("the memory for revocations is full")
         self.core.set_time(pulse.now_ms, now.boot_us)
         if cursor is not None:
             self._listing, self.cursor = position.cluster, cursor
             return False
         if position.index < self._must_reach:
-            raise FeedError("the node with the list is behind")
+            raise FeedError("the node that sent the list is behind")
         if self.position is None or self.position.index < position.index:
             self.position = position
         self.is_listed, self.is_full, self._must_reach = True, False, 0
@@ -262,7 +262,7 @@ class Tracker:
 
     def _resync(self, position: Position) -> None:
         if self.stream is None or position.cluster != self.stream.cluster:
-            raise FeedError("a resync names another cluster")
+            raise FeedError("a resync is from a different cluster")
         self.core.doubt_time()
         self._asked.clear()
         self.position, self._listing, self.cursor, self.is_listed = None, None, None, False
@@ -270,7 +270,7 @@ class Tracker:
 
     def _move_to(self, position: Position) -> None:
         if self.stream is None or position.cluster != self.stream.cluster:
-            raise FeedError("the id of an event names another cluster")
+            raise FeedError("an event ID is from a different cluster")
         self.position = position
 
     def _enter(self, cluster: str) -> None:

@@ -64,7 +64,7 @@ class StandIn:
         ``members`` are those of :meth:`curfew.Client.start`, such as ``ttl_seconds``.
         """
         if _process.stand_in is not self._routes:
-            raise RuntimeError("this stand-in is not active; use it in a `with` block")
+            raise RuntimeError("this StandIn is not active; use it in a `with` block")
         verified = [{"method": it} if isinstance(it, str) else dict(it) for it in factors]
         body = {"user_id": user_id, "claims": dict(claims or {}), "factors": verified, **members}
         with self._routes.store.lock:
@@ -155,7 +155,7 @@ def _give_cookie(client: Any, token: str) -> None:
         _drop_tokens(client.cookies)
         client.cookies[STAND_IN_COOKIE] = token
     else:
-        raise TypeError(f"cannot give a cookie to a {type(client).__name__}; send login(user_id).headers instead")
+        raise TypeError(f"cannot set a cookie on a {type(client).__name__}; send login(user_id).headers instead")
 
 
 def _drop_tokens(cookies: dict[Any, Any]) -> None:

@@ -63,7 +63,7 @@ class Feeds:
         public = encode(self._key.public_key().public_bytes_raw())
         jwks = {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": KID, "x": public}]}
         feed.core.set_keys(json.dumps(jwks).encode(), 1 << 62)  # An unknown key is no reason for another fetch.
-        feed.trouble = "the stand-in is not available"
+        feed.trouble = "the fake cluster is unavailable"
         with self._lock:
             self.audiences.add(settings.audience)
             self._feeds.add(feed)

@@ -52,7 +52,7 @@ def start_node(
         RuntimeError: The node does not start. The message has the end of its log.
     """
     if _process.stand_in is not None:
-        raise RuntimeError("a stand-in is active, so no client would reach the node; start the node outside of it")
+        raise RuntimeError("a StandIn is active, so no client would reach the node; start the node outside of it")
     return start_nodes(1, redis=redis, program=program, settings=settings)[0]
 
 
@@ -110,7 +110,7 @@ class RunningNode:
     def signal(self, number: int) -> None:
         """Sends a signal, such as ``SIGSTOP``."""
         if self._process is None:
-            raise RuntimeError("the node does not run; call restart() first")
+            raise RuntimeError("the node is not running; call restart() first")
         self._process.send_signal(number)
 
     def kill(self) -> None:
@@ -152,7 +152,7 @@ class RunningNode:
 
     def _is_ready(self) -> bool:
         if self._process is not None and self._process.poll() is not None:
-            raise self._failure(f"has ended with code {self._process.returncode}")
+            raise self._failure(f"exited with status {self._process.returncode}")
         # The node of another test may have taken the port. It does not know this key.
         return self._answers("/readyz") and self._answers("/admin/v1/policy")
 
@@ -233,7 +233,7 @@ def _find_program(option: str | os.PathLike[str] | None) -> str:
     if named is not None:
         if found := shutil.which(named):
             return os.path.abspath(found)
-        raise FileNotFoundError(f"{'CURFEW_BIN' if option is None else '`program`'} names {named}, which is no program")
+        raise FileNotFoundError(f"{'CURFEW_BIN' if option is None else '`program`'} is not an executable: {named}")
     with contextlib.suppress(importlib.metadata.PackageNotFoundError):
         for file in importlib.metadata.files("curfew-server") or []:
             if file.name == "curfew":
@@ -241,7 +241,7 @@ def _find_program(option: str | os.PathLike[str] | None) -> str:
     if found := shutil.which("curfew"):
         return found
     raise FileNotFoundError(
-        "the program curfew is missing. Run `pip install ./curfew_server-*.whl` with that file of a release "
-        "(see docs/run/install.md of Curfew), or set CURFEW_BIN to the program. "
-        "The package `curfew` on PyPI is another project"
+        "the curfew binary is missing. Run `pip install ./curfew_server-*.whl` with the wheel from a release "
+        "(see Curfew's docs/run/install.md), or set CURFEW_BIN to the path of the binary. "
+        "The package `curfew` on PyPI is an unrelated project"
     )

@@ -50,7 +50,7 @@ class Routes:
     def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
         """Returns the body of the response, or raises the error of a client."""
         if not self.store.feeds.is_available:
-            raise Unavailable("no node has answered: the stand-in is not available", code="no_answer")
+            raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
         given = {**dict(parse_qsl(query)), **json.loads(body or b"{}")}
         members = {name: value for name, value in given.items() if value is not None}
@@ -70,7 +70,7 @@ class Routes:
         if not isinstance(ttl_seconds, int) or not 0 < ttl_seconds <= SESSION_TTL_SECONDS:
             raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")
         if not isinstance(members.get("user_id", "a visitor"), str):
-            raise _problem(400, "invalid_field", "user_id must be a text")
+            raise _problem(400, "invalid_field", "user_id must be a string")
         now = moment()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
@@ -204,16 +204,16 @@ _ROUTES = {
 
 def _check(members: dict[str, Any], known: Iterable[str]) -> dict[str, Any]:
     if unknown := members.keys() - set(known):
-        raise _problem(400, "unknown_field", f"there is no member {min(unknown)}")
+        raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
     if lacking := members.keys() & LACKING_MEMBERS:
-        raise _lacking(f"the member {min(lacking)}")
+        raise _lacking(f"the field {min(lacking)}")
     for name in filter(RESERVED_CLAIMS.fullmatch, members.get("claims", ())):
         raise _problem(400, "invalid_field", f"claims.{name} is reserved: Curfew sets this claim; use another name")
     return members
 
 
 def _lacking(what: str) -> NotImplementedError:
-    return NotImplementedError(f"the stand-in of curfew.testing does not have {what}; test this with a real node")
+    return NotImplementedError(f"the fake cluster in curfew.testing does not support {what}; test with a real node")
 
 
 def _problem(status: int, code: str, detail: str) -> CurfewError:

@@ -73,7 +73,7 @@ class WebSettings:
         )
         self.login_url = options.pop("login_url", None)
         if not isinstance(self.login_url, (str, type(None))):
-            raise wrong_setting("login_url must be a text")
+            raise wrong_setting("login_url must be a string")
         self.check_caches = options.pop("check_caches", True)
         if not isinstance(self.check_caches, bool):
             raise wrong_setting("check_caches must be True or False")
@@ -180,7 +180,7 @@ class Web(WebSettings):
         """Refuses a request that the page of another site may have forged."""
         if self._is_forgeable(request) and not (is_login and request.bare_path in self.cross_site_paths):
             raise RequestRefused(
-                "another site has sent this request; if you trust it, add its origin to trusted_origins",
+                "another site sent this request; if you trust that site, add its origin to trusted_origins",
                 code="cross_site_request",
                 status=403,
             )
@@ -207,7 +207,7 @@ class Web(WebSettings):
 def _texts(setting: str, given: object) -> list[str]:
     texts = list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [given]
     if not all(isinstance(it, str) for it in texts):
-        raise wrong_setting(f"{setting} must be a list of texts")
+        raise wrong_setting(f"{setting} must be a list of strings")
     return cast("list[str]", texts)
 
 

@@ -47,8 +47,8 @@ def prove_cache(framework: str) -> Iterator[Trial]:
     """Raises ``SettingsError`` unless the block runs the trial, and the cache passes it."""
     trial = Trial()
     refusal = wrong_setting(
-        f"with this version of {framework}, a cache may give the page of one user to another; upgrade curfew-sessions, "
-        "or cache no page that depends on the user and set check_caches=False"
+        f"with this version of {framework}, a cache may serve one user's page to another; upgrade curfew-sessions, "
+        "or stop caching pages that depend on the user and set check_caches=False"
     )
     try:
         yield trial

@@ -44,12 +44,12 @@ class CutWarning:
             return
         self._checked_versions.add(request.http_version)
         if not request.can_cut():
-            self._warn("the package finds no TCP connection that it can reset under this server")
+            self._warn("the SDK cannot find a TCP connection to reset under this server")
 
     def _warn(self, cause: str) -> None:
         self._has_warned = True
         logging.getLogger("curfew").warning(
-            "%s, so over HTTP/1.0 or uWSGI, a download that ends with its session looks complete; "
+            "%s, so over HTTP/1.0 or uWSGI, a download that is interrupted when its session ends looks complete; "
             "in nginx set `proxy_http_version 1.1`, or send Content-Length",
             cause,
         )

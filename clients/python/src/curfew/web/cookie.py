@@ -42,17 +42,17 @@ class SessionCookie:
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
-            raise wrong_setting("cookie is no name of a cookie; use letters, digits, - and _")
+            raise wrong_setting("cookie is not a valid cookie name; use letters, digits, - and _")
         if self.domain is not None and not (isinstance(self.domain, str) and _DOMAIN.fullmatch(self.domain)):
-            raise wrong_setting("domain is no domain; pass one such as example.com")
+            raise wrong_setting("domain is not a valid domain; pass one such as example.com")
         if self.domain and (self.own_name or "").startswith("__Host-"):
-            raise wrong_setting("a cookie named __Host- has no domain; remove the domain or choose another name")
+            raise wrong_setting("a __Host- cookie cannot have a domain; remove the domain or choose another name")
         if not isinstance(self.secure, (bool, type(None))):
             raise wrong_setting("secure must be True or False")
         if self.same_site not in (None, "lax", "none"):
             raise wrong_setting('same_site must be "lax" or "none"')
         if self.secure is False and (self.same_site == "none" or (self.own_name or "").startswith(_PREFIXES)):
-            raise wrong_setting("browsers refuse this cookie without Secure; remove secure=False")
+            raise wrong_setting("browsers reject this cookie without Secure; remove secure=False")
 
     def name(self, request: WebRequest) -> str:
         """The name of the cookie. Its prefix has the browser refuse a cookie that was set without HTTPS."""

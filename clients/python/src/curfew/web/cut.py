@@ -35,7 +35,7 @@ def end_response(state: LoginState) -> None:
         return
     if not state.is_cut:
         state.is_cut = True
-        logging.getLogger("curfew").info("broke off a response, because its session has ended")
+        logging.getLogger("curfew").info("aborted a response because its session has ended")
         for name in SERVER_LOGS:
             logging.getLogger(name).addFilter(_is_no_cut)
         if state.request.reset is not None:

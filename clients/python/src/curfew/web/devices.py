@@ -25,7 +25,7 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
         raise LoginRequired("send the session token instead of a JWT", code="token_missing", status=401)
     if session.actor is not None:
         raise RequestRefused(
-            "a staff member acts as the user here; only the user may see and end devices",
+            "this is an impersonation session; only the user may list and log out devices",
             code="insufficient_scope",
             status=403,
         )

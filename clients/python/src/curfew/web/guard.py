@@ -47,7 +47,7 @@ class Guard(NamedTuple):
         if age is None:
             return cls(acr)
         if isinstance(age, bool) or not isinstance(age, (int, float)) or not 0 <= age < math.inf:
-            raise wrong_setting("max_age_seconds must be a number from 0 on")
+            raise wrong_setting("max_age_seconds must be a non-negative number")
         return cls(acr, int(age))
 
     def is_met_by(self, claims: Mapping[str, Any], now: Callable[[], float]) -> bool:
@@ -69,7 +69,7 @@ def decorate(protect: Callable[[Any], Any], view: object) -> Any:
         if not issubclass(app.__class__, Callable):  # type: ignore[arg-type]  # Flask's `request` is a callable proxy.
             raise UnknownOption(
                 'login_required is a decorator, and takes its options by name, such as acr="aal2"; '
-                "to check a request, call `require` of its session",
+                "to check a request, call its session's `require`",
                 code="invalid_settings",
             )
         caller = next(it for it in callers() if not str(it.f_globals.get("__name__")).startswith("curfew."))

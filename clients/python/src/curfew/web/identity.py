@@ -178,13 +178,13 @@ class Identifier:
             if refused.code == "token_expired":
                 self._warn_of_the_clock()
                 return Identity(_session_in(jwt), jwt, token)
-            _log.warning("the nodes accept a session whose JWT this service refuses: %s", refused)
+            _log.warning("the nodes accept a session whose JWT this service rejects: %s", refused)
             raise _invalid(refused.code) from None
 
     def _warn_of_the_clock(self) -> None:
         if not self._has_warned_of_the_clock:
             self._has_warned_of_the_clock = True
-            _log.warning("by the clock of this machine, new JWTs have expired, so each request asks a node; run NTP")
+            _log.warning("new JWTs are already expired by this machine's clock, so every request calls a node; run NTP")
 
     def _verify_answer(self, jwt: str) -> VerifiedSession:
         try:

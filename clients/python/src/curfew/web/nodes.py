@@ -63,7 +63,7 @@ def run(steps: Coroutine[Any, Any, T]) -> T:
     except StopIteration as done:
         return done.value  # type: ignore[no-any-return]
     steps.close()
-    raise RuntimeError("these decisions need an event loop")
+    raise RuntimeError("this operation requires an event loop")
 
 
 class Flights:
@@ -87,7 +87,7 @@ class Flights:
         elif isinstance(error, Exception):
             flying.set_exception(error)
         else:
-            flying.set_exception(Unavailable("the request that asked a node was cancelled", code="cancelled"))
+            flying.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
 
 
 class _BlockingCalls:

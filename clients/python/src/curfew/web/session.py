@@ -70,7 +70,7 @@ class AsyncSession(Visitor):
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Starts a session, and sets the cookie. Check the password first. An earlier session of this browser ends."""
         if not isinstance(user_id, str) or not user_id:
-            raise TypeError("the id of the user must be a text that is not empty; pass str(user.id)")
+            raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
         self.web.refuse_cross_site(self.state.request)
         self._must_take_cookie()
         members = self._new_session(options)
@@ -318,7 +318,7 @@ class AsyncSession(Visitor):
 
     def _must_take_cookie(self) -> None:
         if self.state.has_begun:
-            raise RuntimeError("the response has begun and takes no cookie; do this before you send anything")
+            raise RuntimeError("the response has already started, so the cookie cannot be set; call this earlier")
 
     def _set_cookie(self, answer: SessionAnswer) -> None:
         token, session = answer["session_token"], answer["session"]

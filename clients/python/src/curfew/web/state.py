@@ -96,7 +96,7 @@ class LoginState:
     def refuse_missing_await(self) -> NoReturn:
         """Stops the response."""
         self.calls = []  # The server may still send its page for errors.
-        raise RuntimeError("a call such as `require` or `logout` has done nothing, because its `await` is missing")
+        raise RuntimeError("a call such as `require` or `logout` had no effect because its `await` is missing")
 
     def cookie_for(self, cache_control: str) -> str | None:
         """The header ``Set-Cookie`` for a response with this ``Cache-Control``.
@@ -151,7 +151,7 @@ class Visitor:
     def __bool__(self) -> bool:
         """Always true, so it is no guard. A visitor brings a warning."""
         if self.user_id is None:
-            warnings.warn("this session counts as true, but nobody is logged in; test its user_id", stacklevel=2)
+            warnings.warn("this session is truthy, but nobody is logged in; check its user_id", stacklevel=2)
         return True
 
     @property

@@ -163,7 +163,7 @@ class Response:
         try:
             await self._session.time_to_cut()
         except Exception:
-            logging.getLogger("curfew").exception("cannot watch the session of a response, so the response ends")
+            logging.getLogger("curfew").exception("cannot watch the session of a response, so the response is aborted")
         self._has_cancelled = True
         if self._task is not None:
             self._task.cancel()
