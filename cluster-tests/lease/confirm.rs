@@ -1,6 +1,6 @@
-//! Confirmed revocations: which verifiers have a lease through a node's streams, which members have
-//! left, and how long the timer runs. The shipping code makes the decisions; this file only
-//! connects it.
+//! Confirmed revocations: which verifiers hold a lease through a node's streams, which members have
+//! left, and how long the timer runs. The production code makes the decisions; this file only wires
+//! it up.
 
 use crate::history::{EntryEffect, moment};
 use crate::mistakes::Mistake;

@@ -1,15 +1,15 @@
-//! Disks that are put back from copies. Three or five nodes write to a log, stop and start. Copies
-//! of their disks are made at any moment, and then some disks are put back: each with an older or a
-//! newer copy, or not at all.
+//! Simulates disks that are restored from copies. Three or five nodes write to a log, stop, and
+//! start. Their disks are copied at arbitrary times, and some are then restored, each from an older
+//! or a newer copy.
 //!
-//! The shipping code decides which nodes work together: [`DiskMemory`]. The log follows the rules
-//! of openraft, which compares only terms and indexes, and takes everything up to its own committed
-//! entry as equal.
+//! The production code, [`DiskMemory`], decides which nodes may work together. The log follows the
+//! rules of openraft, which compares only terms and indexes and assumes that everything up to its
+//! own committed entry matches.
 //!
-//! - No node that is ready lacks an entry that was acknowledged since the last disk was put back.
-//! - If only a minority of the disks went back, no acknowledged entry is lost at all. That holds if
-//!   the others were up to date before: a node that was down cannot know what such a disk has
-//!   forgotten.
+//! - No ready node lacks an entry that was acknowledged after the last disk restore.
+//! - If only a minority of the disks were restored, no acknowledged entry is lost. This requires
+//!   that the other nodes were up to date, because a node that was down cannot know what a restored
+//!   disk has lost.
 
 use crate::dice::Dice;
 use curfew_model::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, NodeId, Starts};
@@ -204,7 +204,7 @@ impl DiskSimulation {
         node.ready = true;
     }
 
-    /// The leader appends an entry, and a client may hear that it is committed.
+    /// The leader appends an entry, and a client may be told that it is committed.
     fn write(&mut self, is_told: bool) {
         let Some(leader) = self.leader else { return };
         self.names += 1;

@@ -1,5 +1,5 @@
-//! What really happened, in true time: the log of the cluster, and until when each revocation must
-//! be known everywhere.
+//! The ground truth, in true time: the cluster's log, and the deadline by which each revocation
+//! must be known everywhere.
 
 use crate::machine::TrueTime;
 use curfew_model::domain::{LogIndex, Moment, NodeId, Policy, PolicyInForce};

@@ -1,5 +1,5 @@
-//! The clocks of a machine. The boot clock runs a little fast or slow, and stands still while the
-//! machine is paused. The wall clock goes on during a pause.
+//! A machine's clocks. The boot clock runs slightly fast or slow, and stops while the machine is
+//! paused. The wall clock keeps running during a pause.
 
 /// Microseconds of true time, which no simulated process can read.
 pub(crate) type TrueTime = u64;
@@ -9,7 +9,7 @@ pub(crate) const WALL_MS: u64 = 1_767_261_600_000;
 
 /// The clocks of one machine.
 pub(crate) struct MachineClocks {
-    /// The time since which the boot clock has run at the present rate.
+    /// The time since which the boot clock has run at its current rate.
     since: TrueTime,
     /// What the boot clock showed at that time, nanoseconds.
     boot_ns: u64,

@@ -3,13 +3,13 @@
 //! restarted and removed, the leader changes, and `max_staleness` is raised and lowered.
 //!
 //! It checks two guarantees. No node and no verifier accepts a revoked session in a request that
-//! begins later than the bound allows (G3). After `confirm=everywhere` has answered, none accepts
+//! begins later than the bound allows (G3). After `confirm=everywhere` has returned, none accepts
 //! it in any later request (G4).
 //!
-//! The shipping code makes all decisions. Of a node this is [`curfew_consensus::raft::Lease`] and
-//! [`curfew_consensus::feed::HeartbeatFacts`], and for confirmed revocations
+//! The production code makes all decisions. For a node, this is [`curfew_consensus::raft::Lease`]
+//! and [`curfew_consensus::feed::HeartbeatFacts`], and for confirmed revocations
 //! [`curfew_consensus::feed::Leases`], [`curfew_consensus::feed::StalenessBounds`] and
-//! [`curfew_consensus::raft::MemberHistory`]. Of a verifier it is everything except the sockets:
+//! [`curfew_consensus::raft::MemberHistory`]. For a verifier, it is everything except the sockets:
 //! [`curfew_verifier::feed::Tracker`] and [`curfew_verifier::core::Core`]. Everything around this
 //! code is simulated, in true time and from a seed. Some tests plant a mistake in the wiring, to
 //! check that the simulation finds it.

@@ -1,5 +1,5 @@
-//! Mistakes that a developer could make when connecting the parts. The parts are the shipping code;
-//! only their wiring is wrong.
+//! Mistakes that a developer could make when connecting the components. The components are the
+//! production code; only their wiring is wrong.
 
 /// A planted mistake. Without one, no schedule may break the bound. With one, some schedule must
 /// break it.
@@ -38,8 +38,8 @@ pub(crate) enum Mistake {
     ForgetsRemoved,
     /// A leader answers when a removed node asks for the read index.
     RemovedIsAnswered,
-    /// The node that confirms a revocation uses the present bound, although a larger one was in
-    /// force shortly before.
+    /// The node that confirms a revocation uses the current bound, although a larger one applied
+    /// shortly before.
     ForgetsLoweredBound,
     /// A verifier acknowledges a revocation before it has remembered it.
     AcknowledgesBeforeVisible,

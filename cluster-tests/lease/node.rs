@@ -1,6 +1,6 @@
-//! A simulated node. It asks the leader for the read index, applies entries, sends them to its
-//! streams, sends heartbeats, and answers local reads. The shipping code makes the decisions; this
-//! file only connects it.
+//! A simulated node. It requests the read index from the leader, applies entries, sends them to its
+//! streams, sends heartbeats, and serves local reads. The production code makes the decisions; this
+//! file only wires it up.
 
 use crate::confirm::Confirms;
 use crate::history::EntryEffect;
@@ -493,7 +493,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// The members of a heartbeat at the present time.
+    /// Returns the heartbeat fields for the current time.
     fn pulse_now(&mut self, it: usize, index: LogIndex) -> Pulse {
         let reading = self.node_reading(it);
         let node = &self.nodes[it];

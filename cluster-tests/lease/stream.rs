@@ -36,7 +36,7 @@ pub(crate) fn event(id: Option<LogIndex>, name: &str, data: &str) -> String {
     format!("{id}event: {name}\ndata: {data}\n\n")
 }
 
-/// A JSON object with the members of a heartbeat, and the members in `more`.
+/// A JSON object that contains the heartbeat fields and the fields in `more`.
 pub(crate) fn with_pulse(pulse: &Pulse, more: &str) -> String {
     let pulse = serde_json::to_string(pulse).expect("texts and numbers");
     if more.is_empty() {

@@ -1,5 +1,5 @@
 //! A simulated verifier. It gets the list of revocations, follows a stream, sends acknowledgements
-//! and verifies JWTs. The shipping code, [`Tracker`] and [`Core`], reads the messages, remembers
+//! and verifies JWTs. The production code, [`Tracker`] and [`Core`], reads the messages, remembers
 //! revocations, renews the lease and makes the decisions. This file replaces the sockets.
 
 use crate::machine::{TrueTime, WALL_MS};

@@ -25,9 +25,8 @@ pub(crate) enum PlannedEvent {
     Verifier(usize, u32, VerifierEvent),
     /// A client proposes an entry. If there is no leader, it tries again later.
     Propose(ClientProposal),
-    /// The client hears that its revocation is acknowledged. `by` is set if the revocation must
-    /// also be confirmed: it has the node, the number of its process, and the bound in
-    /// milliseconds.
+    /// The client receives the acknowledgement of its revocation. If the revocation must also be
+    /// confirmed, `by` contains the node, its process number, and the bound in milliseconds.
     Acknowledge {
         index: LogIndex,
         by: Option<(usize, u32, u64)>,
@@ -201,7 +200,7 @@ impl LeaseSimulation {
         self.queue.push(at, what);
     }
 
-    /// Plans a step of the present process of a node.
+    /// Schedules a step of a node's current process.
     pub(crate) fn plan_node(&mut self, after: TrueTime, node: usize, event: NodeEvent) {
         self.plan(
             after,
@@ -418,8 +417,8 @@ impl LeaseSimulation {
         }
     }
 
-    /// Pauses a machine. Its boot clock stands still, but its wall clock goes on. The pause is so
-    /// long that a process cannot mistake it for a correction of the wall clock.
+    /// Pauses a machine. Its boot clock stops, but its wall clock keeps running. The pause is long
+    /// enough that a process cannot mistake it for a wall clock correction.
     fn pause_machine(&mut self, machine: usize, until: TrueTime) {
         let until = until.max(self.now.max(self.idle_until[machine]) + 150_000);
         self.idle_until[machine] = until;

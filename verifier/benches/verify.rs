@@ -1,9 +1,9 @@
-//! Measures how fast JWTs are verified: cached ones, and new ones compared with the bare check of
-//! their signatures.
+//! Measures verification speed for cached JWTs, and for uncached JWTs compared with a bare
+//! signature check.
 //!
-//! Each figure is the median of several rounds. Within a round, the compared variants take turns,
-//! and the ratio is calculated for each round. So other work on the machine affects both alike.
-//! Prints a table, or one object with `--json`.
+//! Each result is the median of several rounds. The compared variants alternate within a round, and
+//! the ratio is calculated per round, so background load affects both equally. Prints a table, or
+//! one object with `--json`.
 
 #[path = "../tests/support/mod.rs"]
 mod support;

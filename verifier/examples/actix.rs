@@ -1,4 +1,4 @@
-//! A service on actix-web that accepts requests with a valid JWT, and refuses revoked sessions.
+//! An actix-web service that accepts requests with a valid JWT and rejects revoked sessions.
 //!
 //! ```sh
 //! export CURFEW_KEY_FILE=curfew-data/root.key

@@ -1,5 +1,5 @@
-//! A service on axum that accepts requests with a valid JWT, and refuses revoked sessions. The JWT
-//! may come in a cookie.
+//! An axum service that accepts requests with a valid JWT and rejects revoked sessions. The JWT can
+//! also be sent in a cookie.
 //!
 //! ```sh
 //! export CURFEW_KEY_FILE=curfew-data/root.key

@@ -1,5 +1,5 @@
-//! The application for the suite of web integrations (`clients/suite`), on `actix` or on `axum`, as its
-//! argument says. It has the routes that need no login of its own.
+//! The application that the web integration suite (`clients/suite`) tests. Its argument selects
+//! `actix` or `axum`. It implements only the routes that don't need to log a user in.
 
 use curfew_verifier::middleware::actix::Verify;
 use curfew_verifier::middleware::tower::VerifyLayer;

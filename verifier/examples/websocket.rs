@@ -1,14 +1,15 @@
-//! A WebSocket that closes within milliseconds of the revocation of its session. While the service
-//! can reach no node, it learns of no revocation, and the connection lives until its JWT expires.
+//! A WebSocket that closes within milliseconds when its session is revoked. While no node is
+//! reachable, the service receives no revocations, and the connection stays open until its JWT
+//! expires.
 //!
-//! A connection may live longer than the JWT that opened it. The revocation feed reports when a
-//! session is revoked, but not when it expires. After its expiry the client gets no new JWT for it.
-//! So before the current JWT expires, the client must send a fresh one of the same session, as a
-//! text message. The service echoes every binary message.
+//! A connection can outlive the JWT that opened it. The revocation feed reports when a session is
+//! revoked, but not when it expires. Because an expired session gets no new JWTs, the service
+//! requires the client to send a new JWT for the same session, as a text message, before the
+//! current one expires. The service echoes every binary message.
 //!
 //! Close codes:
-//! - 4401: the session was revoked, or no fresh JWT came in time;
-//! - 4400: the text message was not a valid JWT of this session;
+//! - 4401: the session was revoked, or no new JWT arrived in time;
+//! - 4400: the text message was not a valid JWT for this session;
 //! - 1013: try again later.
 //!
 //! ```sh

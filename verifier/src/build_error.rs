@@ -1,32 +1,32 @@
-//! Why a verifier cannot be built, and the limits that these errors name.
+//! Errors from building a verifier, and the limits that they refer to.
 
 use crate::settings::LEEWAY_MAX;
 use std::error::Error;
 use std::time::Duration;
 
-/// The longest time for [`crate::StaleMode::AcceptUntil`]. Nodes refuse a verifier that declares a
-/// longer one.
+/// The maximum duration for [`crate::StaleMode::AcceptUntil`]. Nodes reject a verifier that
+/// declares a longer one.
 pub const ACCEPT_MAX: Duration = Duration::from_secs(86_400);
 
-/// The largest number of nodes.
+/// The maximum number of node addresses.
 pub const NODES_MAX: usize = 64;
 
-/// Why a verifier cannot be built. The messages are for the operator.
+/// An error from building a verifier. The messages are intended for operators.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// There is no node, or there are more than [`NODES_MAX`].
+    /// No nodes were specified, or more than [`NODES_MAX`].
     #[error("set 1 to {NODES_MAX} nodes, such as http://127.0.0.1:7410")]
     Nodes,
     /// The address of a node is invalid.
     #[error("the node address {address} is not valid: {why}")]
     Node {
-        /// The address, without a user and a password.
+        /// The address, with any username and password removed.
         address: String,
         /// What is wrong with it.
         why: String,
     },
-    /// An address begins with https, and this crate was built without the feature `tls`.
+    /// An address uses HTTPS, but this crate was built without the `tls` feature.
     #[error("the node address {address} needs TLS: build curfew-verifier with its feature \"tls\"")]
     NoTls {
         /// The address as given.
@@ -43,13 +43,13 @@ pub enum BuildError {
         "set the issuer to the cluster's \"issuer\" setting, which is the \"iss\" claim of its JWTs"
     )]
     Issuer,
-    /// The audience is empty, so every JWT would be refused.
+    /// The audience is empty, so every JWT would be rejected.
     #[error("the audience must not be empty: set the name of this service, or accept any audience")]
     Audience,
     /// The leeway is longer than [`LEEWAY_MAX`].
     #[error("the leeway must be at most {} seconds, because nodes delete revocations that long after the last JWT has expired", LEEWAY_MAX.as_secs())]
     Leeway,
-    /// The time of [`crate::StaleMode::AcceptUntil`] is out of range.
+    /// The duration of [`crate::StaleMode::AcceptUntil`] is out of range.
     #[error("the time to accept JWTs while stale must be 1 to {} seconds", ACCEPT_MAX.as_secs())]
     AcceptUntil,
     /// The given PEM contains no usable CA certificate.
@@ -60,7 +60,7 @@ pub enum BuildError {
     /// The HTTP client cannot be built, for example because the system has no CA certificates.
     #[error("the HTTP client cannot be created: {0}")]
     Client(#[source] Box<dyn Error + Send + Sync>),
-    /// The thread of the verifier or its tokio runtime cannot be started.
+    /// The verifier's thread or its tokio runtime cannot be started.
     #[error("the thread of the verifier cannot be started: {0}")]
     Thread(#[source] std::io::Error),
 }

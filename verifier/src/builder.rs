@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Collects the settings of a [`Verifier`]. Nodes, API key and issuer are required.
+/// Configures a [`Verifier`]. The nodes, API key, and issuer are required.
 pub struct Builder {
     nodes: Vec<String>,
     api_key: Option<String>,
@@ -46,25 +46,25 @@ impl Verifier {
 }
 
 impl Builder {
-    /// The addresses of the nodes, or of a proxy before them, such as `http://127.0.0.1:7410`. At
-    /// least one is required. The verifier follows one node, and changes to another when that one
-    /// fails.
+    /// Sets the addresses of the nodes, or of a proxy in front of them, such as
+    /// `http://127.0.0.1:7410`. At least one is required. The verifier follows one node at a time
+    /// and fails over to another if that node fails.
     #[must_use]
     pub fn nodes(mut self, nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.nodes = nodes.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The API key. It needs the scope `revocations:read`, and with [`StaleMode::AskANode`] also
-    /// `sessions:read`. It is never printed.
+    /// Sets the API key, which needs the `revocations:read` scope. With [`StaleMode::AskANode`], it
+    /// also needs `sessions:read`. The key is never printed.
     #[must_use]
     pub fn api_key(mut self, api_key: impl Into<String>) -> Self {
         self.api_key = Some(api_key.into());
         self
     }
 
-    /// The certificates of the CAs to trust (PEM), for nodes behind https with a private CA. No
-    /// other CA is trusted then. The default is the CAs of the operating system.
+    /// Sets the CA certificates to trust (PEM), for HTTPS nodes that use a private CA. They replace
+    /// the operating system's CAs, which are trusted by default.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
@@ -72,66 +72,67 @@ impl Builder {
         self
     }
 
-    /// The required `iss`, exactly as in the cluster's setting `issuer`.
+    /// Sets the required `iss` claim. It must match the cluster's `issuer` setting exactly.
     #[must_use]
     pub fn issuer(mut self, issuer: impl Into<String>) -> Self {
         self.settings.issuer = Some(issuer.into());
         self
     }
 
-    /// Also accepts the JWTs of this issuer. When the cluster changes its issuer, name the new one
-    /// here before the change, and the old one after it, until its last JWT has expired.
+    /// Accepts JWTs from an additional issuer. To change the cluster's issuer, add the new one here
+    /// before the change. After the change, keep the old one here until its last JWT has expired.
     #[must_use]
     pub fn also_issuer(mut self, issuer: impl Into<String>) -> Self {
         self.other_issuers.push(issuer.into());
         self
     }
 
-    /// The name of this service in `aud`. The default is `curfew`.
+    /// Sets the name that the `aud` claim must contain. The default is `curfew`.
     #[must_use]
     pub fn audience(mut self, audience: impl Into<String>) -> Self {
         self.settings.audience = Some(audience.into());
         self
     }
 
-    /// Accepts JWTs for any audience, for example in a gateway before many services.
+    /// Accepts JWTs for any audience, for example in a gateway in front of several services.
     #[must_use]
     pub fn any_audience(mut self) -> Self {
         self.settings.audience = None;
         self
     }
 
-    /// Tolerance for the times of a JWT: whole seconds, at most [`LEEWAY_MAX`]. The default is 5 s.
+    /// Sets the clock skew tolerated when checking a JWT's timestamps, in whole seconds up to
+    /// [`LEEWAY_MAX`]. The default is 5 seconds.
     #[must_use]
     pub fn leeway(mut self, leeway: Duration) -> Self {
         self.settings.leeway = leeway;
         self
     }
 
-    /// What to do while the verifier is stale. The default is [`StaleMode::FailClosed`].
+    /// Sets the behavior while the verifier is stale. The default is [`StaleMode::FailClosed`].
     #[must_use]
     pub fn stale(mut self, mode: StaleMode) -> Self {
         self.settings.stale = mode;
         self
     }
 
-    /// How many verified JWTs are cached, so that their signatures are not checked again.
+    /// Sets how many verified JWTs are cached to avoid checking their signatures again.
     #[must_use]
     pub fn seen_max(mut self, seen_max: usize) -> Self {
         self.settings.seen_max = seen_max;
         self
     }
 
-    /// Replaces the system's clock, for tests.
+    /// Replaces the system clock, for tests.
     #[must_use]
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Sets a function that receives the facts, for logs and metrics. It runs on the thread that
-    /// follows the feed, and delays that thread. For [`Fact::JwtRefused`] it runs on the thread
-    /// that verifies. If it panics, it still gets the next fact.
+    /// Sets a callback that receives the verifier's events, for logs and metrics. It runs on the
+    /// thread that follows the feed, so a slow callback delays the feed. For [`Fact::JwtRefused`],
+    /// it runs on the verifying thread. If it panics, it still receives later events.
     #[must_use]
     pub fn observer(mut self, observer: impl Fn(&Fact) + Send + Sync + 'static) -> Self {
         self.observer = Arc::new(observer);
@@ -139,7 +140,7 @@ impl Builder {
     }
 
     /// Builds the verifier and starts a thread that follows the feed until the last clone is
-    /// dropped. The verifier is not fresh yet: see [`Verifier::ready`].
+    /// dropped. The verifier is initially stale; see [`Verifier::ready`].
     ///
     /// # Errors
     /// See [`BuildError`].

@@ -4,28 +4,28 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// How much further than the boot clock the wall clock may advance between two readings,
+/// How much further than the boot clock the wall clock may advance between two readings, in
 /// milliseconds. Any more is a jump, which shows that a virtual machine was paused. A step back by
 /// more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
 #[doc(hidden)]
 pub const JUMP_MS: u64 = 100;
-/// How much the difference between the two clocks may change without being stored, microseconds.
+/// How much the difference between the two clocks may change without being stored, in microseconds.
 /// The wall clock has a resolution of 1 ms, and an ordinary reading should not write to memory that
 /// all threads read. The stored difference may therefore be wrong by this much, so the limit for a
 /// jump is lower by the same amount.
 const IN_STEP_US: u64 = 5_000;
-/// The largest gap between the boot clock readings before and after a wall clock reading,
+/// The largest gap between the boot clock readings before and after a wall clock reading, in
 /// microseconds. With a larger gap, the thread was suspended between them.
 const TOGETHER_US: u64 = 1_000;
 const READING_TRIES: usize = 4;
 const NEVER_READ: i64 = i64::MAX;
 
-/// The source of time. A service that is tested with virtual time implements its own.
+/// A source of time. Implement this trait to test a service with virtual time.
 pub trait Clock: Send + Sync {
-    /// Microseconds since some moment. This clock never goes back, and counts the time in which the
-    /// machine sleeps.
+    /// Microseconds since an arbitrary origin. This clock must be monotonic and must keep counting
+    /// while the machine is suspended.
     fn boot_us(&self) -> u64;
-    /// The wall clock, milliseconds since the Unix epoch.
+    /// The wall clock, in milliseconds since the Unix epoch.
     fn wall_ms(&self) -> u64;
 }
 
@@ -62,15 +62,14 @@ fn micros(time: rustix::time::Timespec) -> u64 {
         .saturating_add(nanos / 1000)
 }
 
-/// A reading of both clocks at one moment.
+/// A simultaneous reading of both clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading {
-    /// The boot clock, microseconds.
+    /// The boot clock, in microseconds.
     pub boot_us: u64,
-    /// The wall clock, milliseconds since the Unix epoch.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// How many jumps of the wall clock have been seen so far. A lease from before the last jump is
-    /// void.
+    /// The number of wall clock jumps detected so far. A jump invalidates all earlier leases.
     pub jumps: u64,
 }
 
@@ -81,10 +80,10 @@ pub struct Watched(Arc<WatchedClock>);
 
 struct WatchedClock {
     clock: Arc<dyn Clock>,
-    /// The wall clock minus the boot clock, microseconds, at the last reading at which this had
+    /// The wall clock minus the boot clock, in microseconds, at the last reading at which this had
     /// changed.
     ahead_us: AtomicI64,
-    /// Cluster time minus the boot clock, microseconds. Until a node reports a time, every wall
+    /// Cluster time minus the boot clock, in microseconds. Until a node reports a time, every wall
     /// clock counts as ahead of it.
     cluster_ahead_us: AtomicI64,
     jumps: AtomicU64,
@@ -171,7 +170,7 @@ impl fmt::Debug for Watched {
     }
 }
 
-/// The wall clock minus the boot clock, microseconds.
+/// The wall clock minus the boot clock, in microseconds.
 fn ahead_us(boot_us: u64, wall_ms: u64) -> i64 {
     signed(wall_ms.saturating_mul(1000)).saturating_sub(signed(boot_us))
 }

@@ -39,11 +39,11 @@ pub(crate) struct Common {
 /// from a healthy node.
 const CHECKS_FOR_KEYS: usize = 8;
 
-/// The shortest time between two reports that incoming JWTs can cause, microseconds.
+/// The shortest time between two reports that incoming JWTs can cause, in microseconds.
 const AGAIN_US: u64 = 10_000_000;
 
-/// Limits how often a fact is reported. Contains the boot clock at the last report, microseconds; 0
-/// for never.
+/// Limits how often a fact is reported. Contains the boot clock at the last report, in
+/// microseconds; 0 for never.
 #[derive(Default)]
 struct Seldom(AtomicU64);
 

@@ -1,10 +1,12 @@
-//! Decides whether a JWT is accepted, and stores what the nodes report.
+//! Decides whether to accept a JWT, and stores the state that nodes report.
 //!
-//! The order of the steps matters. To verify a JWT, the core reads the clock, then checks the
-//! lease, then looks for revocations. The look-up requires a proof of freshness ([`Fresh`]), which
-//! only a clock reading gives, so no caller can look first and become fresh afterwards. In the
-//! other direction, the core stores the revocations first, and renews the lease after that. All
-//! methods take `&self`. No lock is held while a signature is checked.
+//! Correctness depends on the order of operations. Verification reads the clock, checks the lease,
+//! and only then looks up revocations. The lookup takes a proof of freshness ([`Fresh`]) that can
+//! only be created from a clock reading, so a caller cannot do the lookup first and become fresh
+//! afterward. Updates run in the opposite order: the core stores revocations before it renews the
+//! lease.
+//!
+//! All methods take `&self`, and no lock is held during a signature check.
 
 use crate::clock::{Clock, Reading, Watched};
 use crate::freshness::{DRIFT_DIVISOR, Fresh, Lease};
@@ -20,51 +22,52 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// `Retry-After` while freshness may have been lost by a change of the leader, seconds.
+/// The `Retry-After` value while staleness may be caused by a leader election.
 const RETRY_SOON_SECONDS: u64 = 1;
-/// `Retry-After` after a longer loss of freshness, seconds.
+/// The `Retry-After` value after a longer period of staleness.
 const RETRY_LATER_SECONDS: u64 = 5;
-/// How long freshness must be lost before the longer `Retry-After` applies, microseconds.
+/// How long the verifier must be stale before the longer `Retry-After` applies.
 const LATER_AFTER_US: u64 = 10_000_000;
-/// Cluster time may go back by this much while the lease stays valid, milliseconds. Nodes keep each
-/// revocation for this much longer than its JWTs can live. So no JWT becomes valid again whose
-/// revocation is already deleted.
+/// How far cluster time can move backward without invalidating the lease. Nodes retain each
+/// revocation this much longer than the lifetime of its JWTs, so a step of this size cannot revive
+/// a JWT whose revocation has been deleted.
 const FORGOTTEN_LATE_MS: u64 = 10_000;
-/// How far a reported cluster time may be behind the earlier ones because its message was late,
-/// milliseconds. If it is further behind, cluster time was set back.
+/// How far a reported cluster time can lag behind earlier reports because of a delayed message. A
+/// larger lag means that cluster time was set back.
 const SET_BACK_MS: u64 = 60_000;
 
-/// What a verifier knows, and the verdicts on JWTs. The threads that verify share it with the
-/// follower.
+/// Holds a verifier's keys, revocations, and lease, and verifies JWTs against them. It is shared by
+/// the verifying threads and the follower.
 pub struct Core {
     settings: Settings,
     issuer: ArcSwapOption<String>,
-    /// Issuers that are also accepted: earlier ones, or the next one.
+    /// Additional accepted issuers, used while the cluster changes its issuer.
     other_issuers: Vec<String>,
     clock: Watched,
     told: ArcSwap<FeedTime>,
     keys: ArcSwap<Keys>,
-    /// How often the keys or the issuer have changed. A cached JWT from an earlier epoch is
-    /// verified again.
+    /// Incremented whenever the keys or the issuer change. A JWT that was cached in an earlier
+    /// epoch is verified again.
     epoch: AtomicU64,
     wanted: Wanted,
     memory: Memory,
     seen: Seen<Known>,
     sweeps: AtomicUsize,
-    /// Locked while `told` or `keys` change.
+    /// Serializes updates to `told` and `keys`.
     writing: Mutex<()>,
 }
 
-/// The lease and the cluster time, published together as one value.
+/// The lease and the cluster time, which are published together atomically.
 #[derive(Clone, Copy, Default, Debug)]
 struct FeedTime {
     lease: Option<Lease>,
     time: Option<Time>,
-    /// Cluster time may have been set back. Accept the next reported time, whatever it is.
+    /// Set when cluster time may have been set back. The next reported time is then accepted
+    /// unconditionally.
     time_in_doubt: bool,
 }
 
-/// The cluster time that a node reported, and our boot clock at its receipt.
+/// A cluster time reported by a node, paired with the local boot clock when it was received.
 #[derive(Clone, Copy, Debug)]
 struct Time {
     now_ms: u64,
@@ -72,8 +75,8 @@ struct Time {
 }
 
 impl Time {
-    /// The least that cluster time can be now. Our clock may run fast, so the drift is taken off
-    /// the elapsed time.
+    /// Returns a lower bound on the current cluster time. The maximum drift is subtracted from the
+    /// elapsed time because the local clock may run fast.
     fn at_least_ms(self, now: Reading) -> u64 {
         let elapsed_us = now.boot_us.saturating_sub(self.boot_us);
         self.now_ms
@@ -82,7 +85,7 @@ impl Time {
 }
 
 impl FeedTime {
-    /// The larger of the wall clock and the reported cluster time.
+    /// Returns the later of the wall clock and the estimated cluster time.
     fn now_ms(&self, now: Reading) -> u64 {
         self.time
             .map_or(0, |time| time.at_least_ms(now))
@@ -91,14 +94,14 @@ impl FeedTime {
 }
 
 impl Core {
-    /// A core that knows nothing yet, and accepts nothing.
+    /// Creates an empty core, which rejects every JWT until it has a lease and keys.
     #[must_use]
     #[doc(hidden)]
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
         Self::with_memory(settings, clock, Memory::default())
     }
 
-    /// Like [`new`](Self::new), with a memory of another size.
+    /// Like [`new`](Self::new), but with a custom revocation memory, such as a smaller one.
     #[must_use]
     #[doc(hidden)]
     pub fn with_memory(settings: Settings, clock: Arc<dyn Clock>, memory: Memory) -> Self {
@@ -118,7 +121,7 @@ impl Core {
         }
     }
 
-    /// Also accepts the JWTs of these issuers.
+    /// Sets additional issuers whose JWTs are accepted.
     #[must_use]
     #[doc(hidden)]
     pub fn with_other_issuers(self, other_issuers: Vec<String>) -> Self {
@@ -128,21 +131,21 @@ impl Core {
         }
     }
 
-    /// What the clocks show now.
+    /// Reads the boot clock and the wall clock.
     #[must_use]
     #[doc(hidden)]
     pub fn reading(&self) -> Reading {
         self.clock.reading()
     }
 
-    /// Verifies a JWT.
+    /// Verifies a JWT in memory: checks the lease, the signature, the claims, and the revocations.
     ///
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
         let (now, clears) = (self.clock.reading(), self.memory.clears());
-        // Load the epoch before the keys and the issuer. Otherwise a verdict by old keys could be
-        // cached under the new epoch.
+        // Load the epoch before the keys and the issuer. Otherwise a result based on old keys could
+        // be cached under the new epoch.
         let epoch = self.epoch.load(Ordering::Acquire);
         let told = self.told.load();
         let fresh = self.fresh(&told, now)?;
@@ -159,8 +162,8 @@ impl Core {
             .filter(|known| known.epoch == epoch)
         {
             if let Err(over) = expect.check_times(&known.claims) {
-                // As for a new JWT, a withdrawn key comes first: nothing that it signed can be
-                // trusted, not even the expiry.
+                // As with an uncached JWT, a withdrawn key takes precedence, because nothing it
+                // signed can be trusted, including the expiration time.
                 return Err(if self.memory.is_withdrawn(&fresh, &known.claims.kid) {
                     Refused::KeyWithdrawn
                 } else {
@@ -182,8 +185,8 @@ impl Core {
         Ok(Verified(known))
     }
 
-    /// Refuses if the memory was swept or cleared during the look-up, because the look-up may have
-    /// missed a revocation.
+    /// Rejects the JWT as stale if the memory was swept or cleared during the lookup, because the
+    /// lookup may have missed a revocation.
     fn must_have_kept(&self, fresh: &Fresh, clears: u64) -> Result<(), Refused> {
         if self.memory.has_kept(fresh, clears) {
             Ok(())
@@ -194,7 +197,7 @@ impl Core {
         }
     }
 
-    /// The proof that the verifier is fresh, or the refusal if it is stale.
+    /// Returns a proof of freshness, or [`Refused::Stale`] if the lease is not valid.
     fn fresh(&self, told: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
         let proof = told.lease.and_then(|lease| match self.settings.stale {
             StaleMode::AcceptUntil(grace) => {
@@ -234,8 +237,8 @@ impl Core {
         }
     }
 
-    /// Checks a JWT against the current issuer. Tries the other issuers only if the JWT is from
-    /// another one.
+    /// Checks a JWT against the current issuer, and tries the additional issuers only after an
+    /// issuer mismatch.
     fn by_any_issuer<T>(
         &self,
         expect: Expect<'_>,
@@ -280,13 +283,12 @@ impl Core {
         Ok(known)
     }
 
-    /// Checks the signature, the claims and the known revocations of a JWT, but not whether the
-    /// verifier is fresh. So the result alone is no reason to accept the JWT: the caller must ask a
-    /// node as well.
+    /// Checks a JWT's signature, claims, and known revocations without requiring a lease. Success
+    /// is not sufficient to accept the JWT: the caller must also check it with a node.
     ///
     /// # Errors
-    /// See [`Refused`]. An unknown key gives [`Refused::Stale`], because a stale verifier may have
-    /// missed the key.
+    /// See [`Refused`]. An unknown key results in [`Refused::Stale`], because a stale verifier may
+    /// have missed a key rotation.
     pub(crate) fn authentic(&self, jwt: &str) -> Result<Verified, Refused> {
         let (now, clears, stale) = (
             self.clock.reading(),
@@ -315,8 +317,8 @@ impl Core {
         Ok(Verified(Arc::new(Known::new(0, clears, claims))))
     }
 
-    /// The refusal of a JWT with an unknown key: stale while a fetch may still bring the key,
-    /// invalid after that.
+    /// Returns the error for a JWT with an unknown key: stale while a fetch may still deliver the
+    /// key, and invalid afterward.
     fn unknown_key(&self, fresh: &Fresh) -> Refused {
         if self.wanted.may_come(fresh.at()) {
             Refused::Stale {
@@ -327,41 +329,41 @@ impl Core {
         }
     }
 
-    /// Notes that the keys of the cluster have changed. Until the new keys have been fetched, a JWT
-    /// with an unknown key is not called invalid.
+    /// Records that the cluster's keys have changed. Until the new keys are fetched, a JWT with an
+    /// unknown key is reported as stale rather than invalid.
     #[doc(hidden)]
     pub fn keys_changed(&self) {
         self.wanted.changed();
     }
 
-    /// Whether the caller must fetch the key set now: the keys have changed, or a JWT named an
-    /// unknown key. An unknown key is a reason at most once in 30 s. Returns `true` once for each
-    /// reason.
+    /// Whether the caller must fetch the key set now, because the keys have changed or a JWT
+    /// specified an unknown key. Returns `true` once per trigger. Unknown keys trigger at most one
+    /// fetch every 30 seconds.
     #[must_use]
     #[doc(hidden)]
     pub fn keys_wanted(&self) -> bool {
         self.wanted.take()
     }
 
-    /// Whether a fetch of the key set is requested or running.
+    /// Whether a key set fetch is pending or in progress.
     pub(crate) fn keys_are_to_come(&self) -> bool {
         self.wanted.are_to_come()
     }
 
-    /// Whether a fetch of the key set is requested and has not started.
+    /// Whether a key set fetch is pending and has not started.
     pub(crate) fn keys_are_to_be_fetched(&self) -> bool {
         self.wanted.are_to_be_fetched()
     }
 
-    /// How often the keys of the cluster have changed. If the number changes during a request, the
-    /// response may hold the old keys.
+    /// Returns the number of times the cluster's keys have changed. If it changes during a request,
+    /// the response may contain outdated keys.
     #[must_use]
     #[doc(hidden)]
     pub fn key_changes(&self) -> u64 {
         self.wanted.changes()
     }
 
-    /// Stores the keys that a node has sent.
+    /// Stores the key set received from a node.
     #[doc(hidden)]
     pub fn set_keys(&self, keys: Keys) {
         let _writing = self.writing();
@@ -369,21 +371,21 @@ impl Core {
             .published(keys.kids().map(str::to_owned).collect());
         if **self.keys.load() != keys {
             self.keys.store(Arc::new(keys));
-            // Raise the epoch after the keys are stored. So a thread that reads the new epoch also
-            // finds the new keys.
+            // Increment the epoch after storing the keys, so that a thread that sees the new epoch
+            // also sees the new keys.
             self.epoch.fetch_add(1, Ordering::Release);
         }
         self.wanted.came();
     }
 
-    /// The keys.
+    /// Returns the current key set.
     #[must_use]
     #[doc(hidden)]
     pub fn keys(&self) -> Arc<Keys> {
         self.keys.load_full()
     }
 
-    /// Sets the issuer, for settings that do not name it.
+    /// Sets the issuer, for use when the settings don't specify one.
     #[doc(hidden)]
     pub fn set_issuer(&self, issuer: String) {
         if self.issuer.load().as_deref() != Some(&issuer) {
@@ -392,12 +394,12 @@ impl Core {
         }
     }
 
-    /// Stores revocations that were received at `received`. When this returns, `verify` sees them.
-    /// Only then may the caller renew freshness by a later message.
+    /// Stores revocations that arrived at `received`. They are visible to `verify` when this method
+    /// returns, and only then may the caller renew the lease from a later message.
     ///
     /// # Errors
-    /// [`Full`]: some of the revocations are not stored. The caller must not renew freshness until it has stored the
-    /// whole list without this error.
+    /// Returns [`Full`] if some revocations could not be stored. The caller must not renew the
+    /// lease until it has stored the entire list without this error.
     #[doc(hidden)]
     pub fn remember(&self, revocations: &[Revocation], received: Reading) -> Result<(), Full> {
         for revocation in revocations {
@@ -409,10 +411,10 @@ impl Core {
         Ok(())
     }
 
-    /// Stores changes that apply at once, as [`remember`](Self::remember) stores revocations.
+    /// Stores session changes that apply immediately. See [`remember`](Self::remember).
     ///
     /// # Errors
-    /// [`Full`], as for revocations.
+    /// Returns [`Full`] if some changes could not be stored.
     #[doc(hidden)]
     pub fn remember_changes(&self, changes: &[Change], received: Reading) -> Result<(), Full> {
         for change in changes {
@@ -426,15 +428,15 @@ impl Core {
         Ok(())
     }
 
-    /// Renews freshness, unless the current lease lasts longer. Call this only after all
-    /// revocations that the lease covers are stored.
+    /// Replaces the lease unless the current one lasts longer. Call this only after storing every
+    /// revocation that the new lease covers.
     #[doc(hidden)]
     pub fn renew(&self, lease: Lease) {
         self.change(|told| told.lease = Some(told.lease.map_or(lease, |held| held.longer(lease))));
         self.sweep_some();
     }
 
-    /// The time by which JWTs are judged, milliseconds since the epoch.
+    /// Returns the time used to validate JWTs, in milliseconds since the Unix epoch.
     #[must_use]
     #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
@@ -442,21 +444,21 @@ impl Core {
         self.told.load().now_ms(now)
     }
 
-    /// Whether a JWT has expired, including our leeway. A revocation may be deleted only after all
-    /// its JWTs have expired.
+    /// Whether a JWT has expired, allowing for the leeway. A revocation may be deleted only after
+    /// all of its JWTs have expired.
     pub(crate) fn has_expired(&self, claims: &Claims) -> bool {
         self.expect("", self.now_ms()).has_expired(claims)
     }
 
-    /// The last lease, even if it has ended.
+    /// Returns the most recent lease, even if it has expired.
     #[must_use]
     #[doc(hidden)]
     pub fn lease(&self) -> Option<Lease> {
         self.told.load().lease
     }
 
-    /// Stores the cluster time that a node reported. Call this before the lease of the same message
-    /// renews freshness.
+    /// Stores the cluster time reported by a node. Call this before renewing the lease from the
+    /// same message.
     #[doc(hidden)]
     pub fn tell_time(&self, now_ms: u64, received: Reading) {
         self.change(|told| {
@@ -472,23 +474,23 @@ impl Core {
             });
             self.clock.set_cluster_time(now_ms, received);
             if back_ms > FORGOTTEN_LATE_MS {
-                // By the earlier time, some JWTs had expired and their revocations were deleted. By
-                // the new time, these JWTs are valid again. So accept nothing until a node that
-                // knows the revocations renews the lease.
+                // Moving time back this far can revive expired JWTs whose revocations were already
+                // deleted. Drop the lease so that nothing is accepted until a node that knows those
+                // revocations renews it.
                 told.lease = None;
             }
         });
     }
 
-    /// Notes that cluster time may have been set back: the next reported time counts, whatever it
-    /// is. Until then the old time stays in force, because the revocations of JWTs that expired by
-    /// it may be deleted.
+    /// Records that cluster time may have been set back, so that the next reported time is accepted
+    /// unconditionally. The old time applies until then, because the revocations of JWTs that had
+    /// expired by that time may have been deleted.
     #[doc(hidden)]
     pub fn forget_time(&self) {
         self.change(|told| told.time_in_doubt = true);
     }
 
-    /// Deletes everything, because it belongs to another cluster.
+    /// Discards the lease, keys, revocations, and cache because they belong to a different cluster.
     #[doc(hidden)]
     pub fn clear(&self) {
         self.change(|told| *told = FeedTime::default());
@@ -498,14 +500,14 @@ impl Core {
         self.seen.clear();
     }
 
-    /// The stored revocations.
+    /// Returns the stored revocations.
     #[must_use]
     #[doc(hidden)]
     pub fn memory(&self) -> &Memory {
         &self.memory
     }
 
-    /// How many verified JWTs are cached.
+    /// Returns the number of cached JWTs.
     #[must_use]
     #[doc(hidden)]
     pub fn seen_len(&self) -> usize {
@@ -523,8 +525,8 @@ impl Core {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Deletes the expired entries of one part of the memory. After as many renewals as there are
-    /// parts, all were swept.
+    /// Deletes expired entries from one shard of the memory and the cache. Each lease renewal
+    /// sweeps the next shard, which spreads out the cost of a full sweep.
     fn sweep_some(&self) {
         let (part, now) = (
             self.sweeps.fetch_add(1, Ordering::Relaxed),
@@ -539,8 +541,9 @@ impl Core {
         self.seen.sweep_part(part, SWEEPS, over_ms / 1000);
     }
 
-    /// A revocation is kept for this much longer than it says, microseconds. A JWT is accepted for
-    /// our leeway after its expiry. The time that decides on this may be as old as our lease.
+    /// Returns how long a revocation is retained beyond its stated expiration. A JWT is accepted
+    /// for the leeway after it expires, and the time used for that check can be as old as the
+    /// lease.
     fn kept_beyond_us(&self) -> u64 {
         let max_staleness_ms = self.lease().map_or(0, |lease| lease.max_staleness_ms());
         self.leeway_ms()
@@ -572,8 +575,8 @@ fn must_live(found: Option<Found>) -> Result<(), Refused> {
     }
 }
 
-/// Checks the whole form of a JWT. This comes before its key is looked up, so that a malformed JWT
-/// fetches no keys.
+/// Validates the structure of a JWT. This happens before the key lookup so that a malformed JWT
+/// cannot trigger a key set fetch.
 fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
     let jws = Jws::parse_jwt_knowing(jwt, |text| keys.header(text)).map_err(refused)?;
     if jws.payload().is_empty() {
@@ -582,7 +585,7 @@ fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
     Ok(jws)
 }
 
-/// Converts an error to a refusal. Expiry has a refusal of its own.
+/// Converts a JWT error to a rejection. Expiration has a dedicated variant.
 fn refused(error: JwtError) -> Refused {
     match error {
         JwtError::Expired => Refused::Expired,

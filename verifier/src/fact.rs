@@ -1,116 +1,116 @@
-//! The events that a verifier reports about itself, for logs and metrics. They contain no secrets.
+//! Events that a verifier reports for logs and metrics. They never contain secrets.
 
 use crate::{KeysError, Refused};
 use std::fmt;
 use std::sync::Arc;
 
-/// An event of a verifier. Verdicts are not reported one by one: [`Status`](crate::Status) counts
-/// them.
+/// An event reported by a verifier. Individual verification results are not reported;
+/// [`Status`](crate::Status) counts them instead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Fact {
-    /// The stream of a node is open, and its `hello` has arrived.
+    /// A stream to a node is open, and its `hello` event has arrived.
     Connected {
         /// The address of the node.
         node: Arc<str>,
     },
-    /// The verifier gave up a node, and tries the next one.
+    /// The verifier disconnected from a node and is trying the next one.
     Lost {
         /// The address of the node.
         node: Arc<str>,
         /// The reason.
         why: Loss,
     },
-    /// A node refused the API key. When every node refuses it, the verifier retries after a longer
-    /// pause.
+    /// A node rejected the API key. If every node rejects it, the verifier retries with a longer
+    /// backoff.
     KeyRefused {
         /// The address of the node.
         node: Arc<str>,
-        /// 401: the node does not know the key. 403: the key lacks a scope.
+        /// The HTTP status: 401 if the key is unknown, or 403 if it lacks a scope.
         status: u16,
     },
-    /// The verifier is fresh from now on: it can prove that its knowledge is at most
-    /// `max_staleness` old.
+    /// The verifier became fresh: it can prove that its state is at most `max_staleness` old.
     Fresh,
-    /// The verifier is stale: it has lost that proof.
+    /// The verifier became stale: it can no longer prove that it is up to date.
     Stale,
-    /// Revocations arrived on the stream, and are in force here.
+    /// Revocations arrived on the stream and have been applied.
     Revoked {
-        /// How many.
+        /// The number of revocations.
         count: usize,
         /// The index of their log entry.
         index: u64,
-        /// How long after their commit they arrived, milliseconds. The value compares the wall
-        /// clocks of the leader and of this machine, so it is only as accurate as those.
+        /// The time from commit to arrival, in milliseconds. It compares the leader's wall clock
+        /// with this machine's, so it is only as accurate as those clocks.
         lag_ms: u64,
     },
     /// A node accepted an acknowledgement.
     Acknowledged {
-        /// Everything up to this log index is in force here.
+        /// The log index up to which this verifier has applied every revocation.
         index: u64,
     },
     /// The key set was fetched.
     KeysFetched {
-        /// How many keys it has.
+        /// The number of keys in the set.
         keys: usize,
     },
     /// No node returned a usable key set.
     KeysMissing,
-    /// A node returned a key set that the verifier refuses as a whole.
+    /// A node returned an invalid key set, and the verifier rejected the entire set.
     KeysUnusable {
         /// The address of the node.
         node: Arc<str>,
         /// The reason.
         why: KeysError,
     },
-    /// The verifier refused a JWT, and a wrong setting here may be the cause: the issuer, the
-    /// audience or the nodes. Either a key of the cluster has signed the JWT, or the JWT names a
-    /// key that the cluster does not have. Reported rarely, and on the thread that verifies.
+    /// The verifier rejected a JWT, possibly because its issuer, audience, or nodes are
+    /// misconfigured. Either the JWT has a valid signature from the cluster, or it specifies a key
+    /// that the cluster does not have. This event is rate-limited and is reported on the verifying
+    /// thread.
     JwtRefused {
-        /// The reason. It contains nothing of the token.
+        /// The reason. It contains no part of the token.
         why: Refused,
     },
-    /// The node reported a gap in the stream. The verifier fetches the list of revocations, and
-    /// until it has the whole list nothing renews freshness.
+    /// The node reported a gap in the stream. The verifier must fetch the full revocation list
+    /// before it can renew its lease.
     Resync,
-    /// The whole list of revocations was fetched.
+    /// The full revocation list was fetched.
     Listed {
-        /// How many revocations the list has.
+        /// The number of revocations in the list.
         count: usize,
     },
-    /// The nodes belong to another cluster than before, or the cluster was restored from a backup.
-    /// The verifier deleted what it knew of the former cluster.
+    /// The nodes now belong to a different cluster, or the cluster was restored from a backup. The
+    /// verifier discarded its state from the previous cluster.
     AnotherCluster,
-    /// The memory has no room for another revocation. The verifier becomes stale, and fetches the
-    /// list again later, when there may be room.
+    /// The revocation memory is full. The verifier becomes stale and fetches the list again later,
+    /// when capacity may be available.
     Full,
-    /// The follower has ended, so the verifier becomes stale.
+    /// The follower has stopped, so the verifier becomes stale.
     Stopped,
 }
 
-/// Why a verifier gave up a node.
+/// Why a verifier disconnected from a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Loss {
     /// The node cannot be reached.
     Unreachable,
-    /// There is no TLS connection to the node, for this reason.
+    /// A TLS connection to the node could not be established.
     Tls(TlsFault),
-    /// The node did not answer in time.
+    /// The node did not respond in time.
     TimedOut,
-    /// The node answered with this status.
+    /// The node returned this HTTP status.
     Status(u16),
-    /// The stream was silent for three heartbeats, or for half of `max_staleness`, and a node has
-    /// shown that it is fresher. Or the stream was silent for 30 seconds more.
+    /// The stream was silent for three heartbeats or half of `max_staleness`, and a node proved to
+    /// be fresher. Without a fresher node, the verifier waits an additional 30 seconds.
     Silent,
-    /// The node ended the stream.
+    /// The node closed the stream.
     Ended,
-    /// The node sent something that cannot be read, for this reason.
+    /// The node sent a malformed message. The string describes the problem.
     Malformed(String),
-    /// The heartbeats of the node have renewed nothing for a long time: the node is cut off from
-    /// the others, or its messages arrive too late. A node has shown that it is fresher.
+    /// The node's heartbeats stopped renewing the lease, and a node proved to be fresher. The
+    /// followed node is partitioned from the others, or its messages arrive too late.
     NotFresh,
-    /// The memory has no room for the revocations that the node sends.
+    /// The revocation memory is too full to store the node's revocations.
     Full,
 }
 
@@ -132,15 +132,15 @@ impl fmt::Display for Loss {
     }
 }
 
-/// Why there is no TLS connection to a node.
+/// Why a TLS connection to a node failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum TlsFault {
-    /// No CA that is trusted here issued the node's certificate.
+    /// The node's certificate was not issued by a trusted CA.
     UnknownCa,
     /// The operating system has no CA certificates to check the node's certificate with.
     NoSystemCa,
-    /// The node's certificate is for other names than the one in its address.
+    /// The node's certificate does not match the host name in its address.
     OtherName {
         /// The name in the address.
         asked: String,
@@ -149,7 +149,7 @@ pub enum TlsFault {
     },
     /// The node's certificate has expired.
     Expired {
-        /// When (RFC 3339).
+        /// The expiration time (RFC 3339).
         at: String,
     },
     /// The node's certificate is not valid yet.
@@ -159,9 +159,9 @@ pub enum TlsFault {
     },
     /// The node presents a CA certificate, which cannot be used for a server.
     CaAsServer,
-    /// The node speaks plain HTTP on this port.
+    /// The node serves plain HTTP on this port.
     PlainHttp,
-    /// Another fault, in the words of the TLS library.
+    /// Any other failure, with the TLS library's message.
     Other(String),
 }
 

@@ -1,22 +1,22 @@
-//! Calculates the lease of a verifier: how long the verifier may accept JWTs without further
-//! messages. The calculation is pure. Its inputs are readings of the verifier's clock, and what a
-//! node reports about its own clock and its own freshness.
+//! Calculates a verifier's lease: how long it may accept JWTs without receiving another message.
+//! The calculation is pure. Its inputs are the verifier's clock readings and a node's reports of
+//! its own clock and freshness.
 //!
-//! The boot clock of a node and ours share only their rate, which is right within [`DRIFT_PPM`]. A
-//! response that echoes the random nonce of a request ties them together: the node wrote it after
-//! we had sent the request. So what the node's clock shows later also lies later on our clock,
-//! however long the response or a heartbeat was in transit. The time at which a message arrives is
-//! never used.
+//! The node's boot clock and the verifier's have unrelated origins, but both run at the correct
+//! rate to within [`DRIFT_PPM`]. A response that echoes a request's random nonce relates the two
+//! clocks, because the node must have written it after the request was sent. Any later reading of
+//! the node's clock therefore also falls after that point on the verifier's clock, no matter how
+//! long the response or a heartbeat was in transit. Message arrival times are never used.
 
 use crate::clock::Reading;
 use std::sync::Arc;
 
-/// The bound on how fast or slow a clock runs against true time, parts per million. The calculation
-/// assumes nothing else.
+/// The maximum drift of a clock relative to true time, in parts per million. The calculation makes
+/// no other assumptions.
 pub const DRIFT_PPM: u64 = 500;
 /// Two clocks drift apart by at most one microsecond in this many microseconds.
 pub(crate) const DRIFT_DIVISOR: u64 = 1_000_000 / (2 * DRIFT_PPM);
-/// The largest age of an anchor, microseconds. The deduction for drift grows with the age.
+/// The largest age of an anchor, in microseconds. The deduction for drift grows with the age.
 #[doc(hidden)]
 pub const ANCHOR_LIFE_US: u64 = 120_000_000;
 /// How many anchors are kept. Beyond that, an anchor is dropped that lies close between two others.
@@ -30,7 +30,7 @@ struct Anchor {
     asked: Reading,
     /// The id of the node's process that answered.
     boot: Arc<str>,
-    /// The boot clock of the node in its response, milliseconds, rounded up.
+    /// The boot clock of the node in its response, in milliseconds, rounded up.
     t_ms: u64,
 }
 
@@ -39,11 +39,11 @@ struct Anchor {
 pub struct Beat {
     /// The id of the node's process.
     pub boot: String,
-    /// The boot clock of the node, milliseconds, rounded down.
+    /// The boot clock of the node, in milliseconds, rounded down.
     pub t_ms: u64,
-    /// How old the node's knowledge was at that moment, milliseconds, rounded up.
+    /// How stale the node was at that time, in milliseconds, rounded up.
     pub staleness_ms: u64,
-    /// The `max_staleness` in force, milliseconds.
+    /// The `max_staleness` in force, in milliseconds.
     pub max_staleness_ms: u64,
     /// Whether the node is fresh. If not, its heartbeat renews nothing.
     pub fresh: bool,
@@ -80,10 +80,10 @@ impl Anchors {
         (1..self.0.len() - 1).min_by_key(|at| gap(*at)).unwrap_or(0)
     }
 
-    /// The lease that a heartbeat gives by the best anchor. The anchor must be of the same process,
-    /// and its response must not be later than the heartbeat. A later response proves nothing about
-    /// the heartbeat: the node's machine may have been paused between the two, and its boot clock
-    /// does not show that.
+    /// Returns the lease that a heartbeat grants, based on the best anchor. The anchor must come
+    /// from the same process and must not be later than the heartbeat. A later anchor proves
+    /// nothing, because the node's machine may have been paused in between without its boot clock
+    /// advancing.
     #[must_use]
     pub fn gain(&self, beat: &Beat, now: Reading) -> Option<Lease> {
         if !beat.fresh {
@@ -134,10 +134,10 @@ impl Anchor {
     }
 }
 
-/// The right to accept JWTs until a fixed moment. A lease never becomes longer.
+/// Permission to accept JWTs until a fixed time. A lease is never extended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// The verifier knows everything that was acknowledged before this moment of our boot clock,
+    /// The verifier knows every revocation that was acknowledged before this boot clock time, in
     /// microseconds.
     pub as_of_us: u64,
     until_us: u64,
@@ -147,8 +147,8 @@ pub struct Lease {
     max_staleness_ms: u64,
 }
 
-/// Proof that the lease was valid at a clock reading. A look-up of revocations requires this proof,
-/// so it always comes after the reading, never before.
+/// Proof that the lease was valid at a clock reading. Revocation lookups require this proof, which
+/// guarantees that they happen after the reading.
 #[derive(Debug)]
 pub struct Fresh {
     at: Reading,
@@ -199,8 +199,8 @@ impl Lease {
         now.boot_us.saturating_sub(self.gained.boot_us).max(by_wall)
     }
 
-    /// The lease that lasts longer. A lease from before a jump of the wall clock has ended, so it
-    /// always loses.
+    /// Returns the lease that lasts longer. A lease from before a wall clock jump is invalid, so it
+    /// is never preferred.
     #[must_use]
     pub fn longer(self, other: Self) -> Self {
         let rank = |it: &Self| (it.gained.jumps, it.until_us);
@@ -211,7 +211,7 @@ impl Lease {
         }
     }
 
-    /// How much longer the lease is valid, microseconds.
+    /// How much longer the lease is valid, in microseconds.
     #[must_use]
     #[doc(hidden)]
     pub fn left_us(&self, now: Reading) -> u64 {
@@ -222,14 +222,14 @@ impl Lease {
         }
     }
 
-    /// The age of the knowledge that the lease stands for, microseconds.
+    /// The age of the knowledge that the lease stands for, in microseconds.
     #[must_use]
     #[doc(hidden)]
     pub fn age_us(&self, now: Reading) -> u64 {
         now.boot_us.saturating_sub(self.as_of_us)
     }
 
-    /// The `max_staleness` that was in force when the verifier got the lease, milliseconds.
+    /// The `max_staleness` that was in force when the verifier got the lease, in milliseconds.
     #[must_use]
     #[doc(hidden)]
     pub fn max_staleness_ms(&self) -> u64 {

@@ -1,15 +1,15 @@
-//! Session ids, as tokens and the feed write them.
+//! Session IDs as they appear in JWTs and the feed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
 use std::str::FromStr;
 
-/// The id of a session: `ses_` and 16 bytes as base64url.
+/// A session ID: `ses_` followed by 16 bytes in base64url.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId(pub [u8; 16]);
 
-/// The text is not a session id.
+/// The string is not a valid session ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a session id: expected ses_ and 22 characters of base64url")]
 pub struct NoSessionId;

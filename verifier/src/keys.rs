@@ -6,9 +6,9 @@ use serde_json::Value;
 use std::fmt;
 use std::sync::OnceLock;
 
-/// The largest number of keys in a set. A cluster has only a few.
+/// The maximum number of keys in a set. A cluster normally has only a few.
 pub const KEYS_MAX: usize = 64;
-/// The largest JWKS that is read, bytes.
+/// The maximum size of a JWKS.
 pub const JWKS_MAX_BYTES: usize = 256 * 1024;
 /// The deepest nesting of a JWKS.
 const DEPTH_MAX: usize = 6;
@@ -17,12 +17,12 @@ const DEPTH_MAX: usize = 6;
 const ALGORITHMS: &[&str] = &["ES256", "RS256", "EdDSA"];
 /// The key types of these algorithms.
 const TYPES: &[&str] = &["EC", "RSA", "OKP"];
-/// The members that describe a key. All are texts.
+/// The fields that describe a key. All of them are strings.
 const PARAMETERS: &[&str] = &["kty", "alg", "crv", "x", "y", "n", "e"];
-/// The members that limit the use of a key.
+/// The fields that restrict how a key is used.
 const USES: [&str; 2] = ["use", "key_ops"];
 
-/// Why a JWKS is refused as a whole. An ambiguous set is never used in part.
+/// Why a JWKS was rejected. An ambiguous set is rejected entirely, never used in part.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeysError {
     /// Longer than [`JWKS_MAX_BYTES`].
@@ -31,7 +31,7 @@ pub enum KeysError {
     /// Not a JSON object, or an ambiguous one.
     #[error("the key set cannot be read: {0}")]
     Json(JsonError),
-    /// There is no array `keys`.
+    /// The `keys` array is missing.
     #[error("the key set has no array \"keys\"")]
     NoKeys,
     /// There are more than [`KEYS_MAX`] keys.

@@ -1,9 +1,8 @@
-//! Verifies the JWTs of a Curfew cluster inside your service, without a request to the cluster for
-//! each JWT.
+//! Verifies Curfew JWTs inside your service, without a network request for each JWT.
 //!
-//! A verifier follows the revocation feed of the cluster. It accepts a JWT only while it can prove
-//! that its knowledge is at most `max_staleness` old. So it refuses a revoked JWT within that
-//! bound, whatever is broken. While it has no such proof, [`StaleMode`] says what it does.
+//! A verifier follows the cluster's revocation feed. It accepts JWTs only while it can prove that
+//! its state is at most `max_staleness` old, so it rejects a revoked JWT within that bound even
+//! during a failure. [`StaleMode`] controls what it does when it has no such proof.
 //!
 //! ```no_run
 //! # async fn serve(key: String, jwt: &str) -> Result<(), curfew_verifier::BuildError> {
@@ -25,17 +24,15 @@
 //! # }
 //! ```
 //!
-//! Features, all off by default:
+//! Optional features, all disabled by default:
 //!
-//! - `actix-web`: the middleware `middleware::actix` for actix-web;
-//! - `tower`: the middleware `middleware::tower` for tower, and so for axum and hyper;
-//! - `tls`: connections to the nodes over https. For nodes with a private CA, see
-//!   `Builder::ca_pem`.
+//! - `actix-web`: the `middleware::actix` middleware for actix-web.
+//! - `tower`: the `middleware::tower` middleware for tower, axum, and hyper.
+//! - `tls`: HTTPS connections to nodes. If the nodes use a private CA, see `Builder::ca_pem`.
 //!
-//! The core is deterministic: [`clock`] and [`freshness`] calculate how fresh the verifier is,
-//! [`memory`] stores the revocations, [`jwt`] checks a JWT, and [`core`] combines them in the
-//! required order. `feed` turns the messages of a node into calls on the core. `client` does the
-//! I/O.
+//! The core is deterministic: [`clock`] and [`freshness`] calculate the lease, [`memory`] stores
+//! revocations, [`jwt`] validates JWTs, and [`core`] combines them in the required order. `feed`
+//! translates a node's messages into calls on the core, and `client` performs the I/O.
 
 #![forbid(unsafe_code)]
 

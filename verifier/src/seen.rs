@@ -1,8 +1,8 @@
-//! A cache of verified JWTs. A JWT with the same text has the same signature and claims, so these
-//! are not checked again. Its times and the revocations are checked each time.
+//! A cache of verified JWTs. Identical strings have the same signature and claims, so those are not
+//! checked again. Timestamps and revocations are checked every time.
 //!
 //! The cache has a fixed number of slots, in sets of four. A hit takes no lock and allocates
-//! nothing. A hash selects the set, and then the whole text is compared.
+//! nothing. A hash selects the set, and then the entire JWT is compared.
 
 use crate::jwt::{Claims, JWT_MAX_BYTES};
 use crate::memory::{Alive, Spread};
@@ -54,7 +54,7 @@ impl Kept for Known {
         self.claims.all.jwt()
     }
 
-    /// When the JWT expires, seconds since the epoch.
+    /// When the JWT expires, in seconds since the epoch.
     fn priority(&self) -> u64 {
         self.claims.expires_at
     }
@@ -291,8 +291,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the texts and the number of slots, a look-up finds only what was stored for the
-        /// same text.
+        /// For any strings and any number of slots, a lookup returns only the entry that was stored
+        /// for the same string.
         #[test]
         fn lookup_finds_only_its_own_text(texts in prop::collection::vec("[ab]{0,6}", 0..40), places in 0usize..16) {
             let seen = Seen::new(places);

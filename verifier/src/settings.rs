@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-/// The largest leeway. Nodes keep each revocation for this much longer than the JWTs that it ends
-/// can live. With a larger leeway, the verifier would accept a revoked JWT after every node has
+/// The maximum leeway. Nodes retain each revocation this much longer than the lifetime of the JWTs
+/// it covers. With a larger leeway, a verifier could accept a revoked JWT after every node had
 /// deleted the revocation.
 pub const LEEWAY_MAX: Duration = Duration::from_secs(10);
 
 /// What a verifier does while it cannot prove that it is fresh.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StaleMode {
-    /// Refuses, with [`Refused::Stale`](crate::Refused::Stale).
+    /// Rejects every JWT with [`Refused::Stale`](crate::Refused::Stale).
     #[default]
     FailClosed,
-    /// Asks a node about each JWT, and refuses it if no node answers.
+    /// Checks each JWT with a node, and rejects it if no node responds.
     AskANode,
-    /// Continues to accept JWTs for this long after its freshness has ended, by the revocations
-    /// that it knew then. For such a verifier no bound on a revocation holds (G3), and a revocation
+    /// Keeps accepting JWTs for this long after the lease expires, based on the revocations already
+    /// known. The `max_staleness` bound (G3) does not apply to such a verifier, and a revocation
     /// with `confirm=everywhere` counts it as `unbounded`.
     AcceptUntil(Duration),
 }

@@ -15,17 +15,16 @@ pub struct Status {
     /// Whether the verifier can prove that it knows every revocation that was acknowledged more
     /// than `max_staleness_ms` ago.
     pub fresh: bool,
-    /// How old the verifier's knowledge is, milliseconds. `None` before it was fresh for the first
-    /// time.
+    /// The age of the verifier's state, in milliseconds. `None` until it first becomes fresh.
     pub staleness_ms: Option<u64>,
-    /// The `max_staleness` that was in force when the verifier last became fresh, milliseconds.
+    /// The `max_staleness` that was in force when the verifier last became fresh, in milliseconds.
     pub max_staleness_ms: Option<u64>,
-    /// Whether the verifier must still fetch the list of revocations. Until then nothing renews
-    /// freshness.
+    /// Whether the verifier still has to fetch the revocation list. The lease cannot be renewed
+    /// until it has.
     pub listing: bool,
     /// The node whose stream is open.
     pub node: Option<Arc<str>>,
-    /// Our id on that stream, which an acknowledgement contains.
+    /// The verifier's subscriber ID on that stream, as sent in acknowledgements.
     pub subscriber: Option<Arc<str>>,
     /// Where the verifier would resume the feed.
     pub position: Option<Arc<str>>,
@@ -37,7 +36,7 @@ pub struct Status {
     pub seen: usize,
     /// How many watches are open.
     pub watches: usize,
-    /// The verdicts so far.
+    /// The verification results so far.
     pub verdicts: Verdicts,
     /// Revocations received on streams so far.
     pub revoked_total: u64,
@@ -49,16 +48,16 @@ pub struct Status {
     pub resyncs_total: u64,
 }
 
-/// How often each verdict was given.
+/// The number of verifications with each result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Verdicts {
     /// Accepted by the verifier or by a node.
     pub accepted: u64,
-    /// Refused for any reason but [`Refused::Stale`](crate::Refused::Stale).
+    /// Rejected for any reason other than [`Refused::Stale`](crate::Refused::Stale).
     pub refused: u64,
-    /// Refused with [`Refused::Stale`](crate::Refused::Stale).
+    /// Rejected with [`Refused::Stale`](crate::Refused::Stale).
     pub stale: u64,
-    /// How many JWTs a node was asked about. The other counters contain them too.
+    /// The number of JWTs that were checked with a node. The other counters also include them.
     pub asked: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The verifier, as a service uses it.
+//! The verifier's public interface.
 
 use crate::client::FollowerLink;
 use crate::common::Common;
@@ -8,8 +8,8 @@ use crate::{Refused, Verified};
 use std::fmt;
 use std::sync::Arc;
 
-/// Verifies the JWTs of a cluster. Clones share one state. When the last clone is dropped, the
-/// follower of the feed ends.
+/// Verifies a cluster's JWTs. Clones share the same state, and the feed follower stops when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct Verifier(Arc<Held>);
 
@@ -23,9 +23,10 @@ impl Verifier {
         Self(Arc::new(Held { common, follower }))
     }
 
-    /// Verifies a JWT without a network request and without waiting. There is one exception: with
-    /// [`StaleMode::AskANode`](crate::StaleMode::AskANode), a stale verifier asks a node, and
-    /// blocks the thread for a bounded time. Use [`verify_async`](Self::verify_async) there.
+    /// Verifies a JWT without a network request and without waiting. The exception is
+    /// [`StaleMode::AskANode`](crate::StaleMode::AskANode): a stale verifier then calls a node and
+    /// blocks the thread for a bounded time, so use [`verify_async`](Self::verify_async) in that
+    /// mode.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -39,9 +40,9 @@ impl Verifier {
         })
     }
 
-    /// Like [`verify`](Self::verify), without blocking the thread. If the JWT names an unknown key,
-    /// this method waits up to a second for the key, where `verify` returns [`Refused::Stale`]. The
-    /// follower must be running meanwhile.
+    /// Like [`verify`](Self::verify), but never blocks the thread. If the JWT specifies an unknown
+    /// key, this method waits up to a second for the key instead of returning [`Refused::Stale`]
+    /// immediately. The follower must be running.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -55,8 +56,8 @@ impl Verifier {
         })
     }
 
-    /// Waits until the verifier is fresh for the first time and has the keys of the cluster.
-    /// Returns `false` if the follower has ended before that.
+    /// Waits until the verifier first becomes fresh and has the cluster's keys. Returns `false` if
+    /// the follower stops before then.
     pub async fn ready(&self) -> bool {
         self.0
             .follower
@@ -67,13 +68,13 @@ impl Verifier {
             .is_ok()
     }
 
-    /// Watches an accepted JWT, and reports when a revocation ends it. The watch ends at once if
-    /// the JWT is revoked already. It also ends at once if the JWT has expired, because the
-    /// revocation of its session may be deleted by then.
+    /// Watches an accepted JWT and reports when it is revoked. The watch ends immediately if the
+    /// JWT is already revoked. It also ends immediately if the JWT has expired, because its
+    /// session's revocation may already have been deleted.
     ///
-    /// The argument is the result of [`verify`](Self::verify), not a session id. Most revocations
-    /// end the sessions of a user that began before a moment, and a session id tells neither the
-    /// user nor the beginning.
+    /// The argument is the result of [`verify`](Self::verify) rather than a session ID. Most
+    /// revocations are cutoffs, and a session ID identifies neither the user nor when the session
+    /// was created.
     pub fn watch(&self, verified: &Verified) -> Watch {
         self.0.common.watches.watch(verified, &self.0.common.core)
     }

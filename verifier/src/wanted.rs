@@ -3,7 +3,7 @@
 use crate::clock::Reading;
 use std::sync::{Mutex, PoisonError};
 
-/// After an unknown key has caused a fetch, other unknown keys cause none for this long,
+/// After an unknown key has caused a fetch, other unknown keys cause none for this long, in
 /// microseconds.
 const PAUSE_US: u64 = 30_000_000;
 

@@ -1,7 +1,8 @@
-//! Watches: a service learns when an accepted JWT is revoked, for example to close a WebSocket.
+//! Watches notify a service when an accepted JWT is revoked, for example so that it can close a
+//! WebSocket.
 //!
-//! Revocations of every scope end a watch, and so does the withdrawal of a key. Expiry does not:
-//! the feed does not report it, and a session may continue after one of its JWTs has expired.
+//! A watch ends on a revocation of any scope, or when the signing key is withdrawn. It does not end
+//! on expiration, because the feed does not report expirations and a session can outlive its JWTs.
 
 use crate::SessionId;
 use crate::Verified;
@@ -14,7 +15,8 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The largest number of open watches. A further one ends at once, with [`Reason::TooManyWatches`].
+/// The maximum number of open watches. Additional watches end immediately with
+/// [`Reason::TooManyWatches`].
 pub const WATCHES_MAX: usize = 200_000;
 
 /// Why a watch has ended.
@@ -23,22 +25,22 @@ pub const WATCHES_MAX: usize = 200_000;
 pub enum Reason {
     /// The session was revoked.
     Session,
-    /// The sessions of its user that began before a moment were revoked.
+    /// A cutoff revoked the user's sessions, including this one.
     User,
-    /// All sessions that began before a moment were revoked.
+    /// A cutoff revoked the sessions of all users, including this one.
     All,
-    /// The key that signed the JWT was withdrawn. The session continues, so the client may return
-    /// with a new JWT.
+    /// The key that signed the JWT was withdrawn. The session is still active, so the client can
+    /// reconnect with a new JWT.
     Key,
-    /// The cluster was replaced, or restored from a backup. No session of the former cluster
-    /// continues.
+    /// The cluster was replaced or restored from a backup, which invalidates all watched sessions.
     AnotherCluster,
-    /// The JWT had expired when the watch began, or when the verifier filled a gap of the feed. The
-    /// revocation of its session may be deleted by then. The client may return with a new JWT.
+    /// The JWT had already expired when the watch started or when the verifier filled a gap in the
+    /// feed, so its session's revocation may have been deleted. The client can reconnect with a new
+    /// JWT.
     Gap,
     /// There were already [`WATCHES_MAX`] watches.
     TooManyWatches,
-    /// The follower has ended, so the verifier would not learn of a revocation.
+    /// The follower has stopped, so the verifier no longer receives revocations.
     Stopped,
 }
 
@@ -70,8 +72,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits until the watch ends. The call may be cancelled and repeated. After the end it returns
-    /// at once.
+    /// Waits until the watch ends. This method is cancel safe and can be called repeatedly. Once
+    /// the watch has ended, it returns immediately.
     pub async fn ended(&mut self) -> Ended {
         if let Some(ended) = self.ended {
             return ended;
@@ -161,8 +163,8 @@ impl Watches {
         }
         match core.memory().knows(verified.claims()) {
             Some(ending) => Watch::over(ending.into()),
-            // Check the expiry after the look-up, because a revocation that it did not find may
-            // have been deleted just before.
+            // Check expiration after the lookup, because a revocation that the lookup did not find
+            // may have just been deleted.
             None if core.has_expired(verified.claims()) => Watch::over(Reason::Gap),
             None => watch,
         }
@@ -255,7 +257,7 @@ impl Watches {
         self.lock().end(reason, WatchList::numbers, |_| true);
     }
 
-    /// Ends the watches whose JWT has expired at `now_ms`, milliseconds since the epoch. After a
+    /// Ends the watches whose JWT has expired at `now_ms`, in milliseconds since the epoch. After a
     /// gap of the feed, the list may lack the revocations of these JWTs, because it contains only
     /// revocations of JWTs that may still be valid.
     pub(crate) fn gap(&self, now_ms: u64) {

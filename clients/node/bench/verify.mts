@@ -1,6 +1,6 @@
 /**
- * Measures how many JWTs one core verifies in a second, beside the library `jose` in the same run. It counts the time of
- * the processor, of all threads, so that other programs on the machine change little.
+ * Measures how many JWTs one core verifies per second, compared with the `jose` library in the same run. It uses the
+ * CPU time of all threads, so other processes on the machine have little effect.
  *
  *     npm run bench
  */

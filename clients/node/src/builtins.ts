@@ -1,6 +1,6 @@
 /**
- * All that the package takes from Node.js. The package is CommonJS, and a bundle in the format of ES modules has no `require`.
- * So `getBuiltinModule` comes first; Node.js has it since 20.16.
+ * All Node.js built-ins that the package uses. The package is CommonJS, but an ES module bundle has no `require`, so
+ * `getBuiltinModule` (available since Node.js 20.16) is tried first.
  */
 /* eslint-disable @typescript-eslint/no-require-imports */
 const builtin = (process as Partial<typeof process>).getBuiltinModule;

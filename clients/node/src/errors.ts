@@ -1,26 +1,26 @@
-/** What every {@link CurfewError} holds besides its message. */
+/** The properties of a {@link CurfewError} other than its message. */
 export interface ErrorDetails {
-  /** The code of the problem, such as `session_revoked`. Branch on it. */
+  /** The stable error code, such as `session_revoked`. Branch on this rather than on the message. */
   code: string;
-  /** The HTTP status of the response, or the one that fits if no node responded. */
+  /** The HTTP status of the response, or an equivalent status if no node responded. */
   status: number;
-  /** The id of the request, which the log of the node shows too. */
+  /** The request ID, which also appears in the node's log. */
   requestId?: string | null | undefined;
-  /** The seconds to wait before another try. */
+  /** The number of seconds to wait before retrying. */
   retryAfter?: number | null | undefined;
   cause?: unknown;
 }
 
-/** The base class of all errors of this package. The message never holds a credential. */
+/** The base class of all errors in this package. Messages never contain credentials. */
 export class CurfewError extends Error {
   override readonly name: string = "CurfewError";
-  /** The code of the problem, such as `session_revoked`. Branch on it. */
+  /** The stable error code, such as `session_revoked`. Branch on this rather than on the message. */
   readonly code: string;
-  /** The HTTP status of the response, or the one that fits if no node responded. */
+  /** The HTTP status of the response, or an equivalent status if no node responded. */
   readonly status: number;
-  /** The id of the request, which the log of the node shows too. */
+  /** The request ID, which also appears in the node's log. */
   readonly requestId: string | null;
-  /** The seconds to wait before another try, if waiting helps. */
+  /** The number of seconds to wait before retrying, if waiting can help. */
   readonly retryAfter: number | null;
 
   constructor(message: string, details: ErrorDetails) {
@@ -31,7 +31,10 @@ export class CurfewError extends Error {
     this.retryAfter = details.retryAfter ?? null;
   }
 
-  /** The status for the user of your application. NestJS reads it. A mistake of the server is 500, whatever the node has said. */
+  /**
+   * The status to return to your application's user, which NestJS reads. It is 500 if the application is at fault,
+   * regardless of the node's status.
+   */
   get statusCode(): number {
     if (this instanceof Unavailable) return 503;
     const isOwnMistake = this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
@@ -44,7 +47,7 @@ export class CurfewError extends Error {
   }
 }
 
-/** A setting is wrong. The message names it, and says what to write instead. */
+/** A setting is invalid. The message identifies the setting and explains how to fix it. */
 export class SettingsError extends CurfewError {
   override readonly name: string = "SettingsError";
 
@@ -53,7 +56,7 @@ export class SettingsError extends CurfewError {
   }
 }
 
-/** The session has ended, or the credential is no credential: the user must log in again. */
+/** The session has ended or the credential is invalid, so the user must log in again. */
 export class LoginRequired extends CurfewError {
   override readonly name: string = "LoginRequired";
 }
@@ -63,7 +66,7 @@ export class StepUpRequired extends LoginRequired {
   override readonly name: string = "StepUpRequired";
 }
 
-/** No node could do it now. Try again after `retryAfter` seconds, and do not log out the user. */
+/** No node could handle the request. Retry after `retryAfter` seconds, and do not log out the user. */
 export class Unavailable extends CurfewError {
   override readonly name: string = "Unavailable";
 }
@@ -73,17 +76,17 @@ export class ApiKeyRefused extends CurfewError {
   override readonly name: string = "ApiKeyRefused";
 }
 
-/** The node refuses the request itself, for example because a member is wrong. */
+/** The node rejected the request itself, for example because a field is invalid. */
 export class RequestRefused extends CurfewError {
   override readonly name: string = "RequestRefused";
 }
 
-/** Why a {@link Verifier} refuses a JWT. */
+/** Why a {@link Verifier} rejected a JWT. */
 export type RefusedCode = "verifier_stale" | "token_invalid" | "token_expired" | "session_revoked" | "session_changed";
 
 /**
- * A {@link Verifier} refuses a JWT. `status` is 401, but 503 for `verifier_stale`: then the verifier does not know
- * whether the session has ended, so do not log out the user.
+ * A {@link Verifier} rejected a JWT. `status` is 401, except for `verifier_stale`, where it is 503. In that case the
+ * verifier does not know whether the session has ended, so do not log out the user.
  */
 export class Refused extends CurfewError {
   override readonly name: string = "Refused";

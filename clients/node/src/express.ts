@@ -37,7 +37,7 @@ export type Middleware = (request: IncomingMessage, response: ServerResponse, ne
 /** The settings of `requireLogin`. */
 export type RequireLoginOptions = GuardOptions;
 
-/** The middleware that sets `req.curfew`. `sessions` is there for WebSockets and for `close`. */
+/** Creates the middleware that sets `req.curfew`. Use its `sessions` property for WebSockets and `close`. */
 export function curfew(settings?: WebSettings): Middleware & { readonly sessions: Sessions } {
   return makeMiddleware(new Sessions(settings));
 }
@@ -59,7 +59,7 @@ export function makeMiddleware(sessions: Sessions): Middleware & { readonly sess
   return Object.assign(middleware, { sessions });
 }
 
-/** Lets only logged-in users pass. The others get 401, or the login page. */
+/** Allows only logged-in users. Other requests get a 401 response or a redirect to the login page. */
 export function requireLogin(options: RequireLoginOptions = {}): Middleware {
   const guard = makeGuard(options);
   const middleware: Middleware = (request, response, next) => {
@@ -73,7 +73,9 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
 }
 refuseAsGuardOfNest(requireLogin);
 
-/** The page on which users see their devices and log them out. Use it for a path: `app.use("/devices", devices())`. */
+/**
+ * Serves a page where users can list and log out their devices. Mount it on a path: `app.use("/devices", devices())`.
+ */
 export function devices(options?: DevicesOptions): Middleware {
   return (request, response, next) => {
     devicesPage(sessionOf(request), request, options).then(

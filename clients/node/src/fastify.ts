@@ -110,7 +110,7 @@ function hooksOf(options: unknown): unknown[] {
 // Without it, Fastify would hide the hooks from the routes outside of the plug-in.
 Object.assign(curfew, { [Symbol.for("skip-override")]: true, [Symbol.for("fastify.display-name")]: "curfew" });
 
-/** Lets only logged-in users pass. The others get 401, or the login page. */
+/** Allows only logged-in users. Other requests get a 401 response or a redirect to the login page. */
 export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {

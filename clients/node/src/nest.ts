@@ -87,7 +87,10 @@ class GuardRefusal extends HttpException {
   }
 }
 
-/** Makes a guard for `@UseGuards` or `APP_GUARD`: only logged-in users pass. The others get 401, or the login page. */
+/**
+ * Creates a guard for `@UseGuards` or `APP_GUARD` that allows only logged-in users. Other requests get a 401 response
+ * or a redirect to the login page.
+ */
 export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
   const guard = makeGuard(options);
   return {
@@ -111,8 +114,8 @@ interface KeyedCache {
 }
 
 /**
- * Makes a `CacheInterceptor` that keeps the pages of each session apart, and forgets them when its claims change at once:
- * `@UseInterceptors(perSession(CacheInterceptor))`. Visitors share their pages.
+ * Creates a `CacheInterceptor` that caches pages per session and invalidates them when a claim change is applied
+ * immediately: `@UseInterceptors(perSession(CacheInterceptor))`. Visitors who aren't logged in share cached pages.
  */
 export function perSession<Interceptor extends Type<NestInterceptor>>(interceptor: Interceptor): Interceptor {
   const Cache = interceptor as unknown as Type<KeyedCache>;
@@ -139,7 +142,7 @@ function makeCacheCheck(modules: ModulesContainer, config: ApplicationConfig): O
   };
 }
 
-/** The plain class is right for pages that are the same for all users, so it is no error. */
+/** This is only a warning, because the plain class is correct for pages that are the same for all users. */
 function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfig): void {
   const classes = [...modules.values()].flatMap(({ injectables, providers }) => [...injectables.values(), ...providers.values()]);
   const names = [...classes.map(({ metatype }) => metatype?.name), ...config.getGlobalInterceptors().map((it) => it.constructor.name)];
@@ -148,7 +151,7 @@ function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfi
   }
 }
 
-/** Answers the errors of Curfew with a problem document. */
+/** Converts Curfew errors to problem document responses. */
 export class CurfewFilter implements ExceptionFilter {
   catch(error: CurfewError | GuardRefusal, host: ArgumentsHost): void {
     if (host.getType() !== "http") throw error;

@@ -28,7 +28,7 @@ export type ProtectOptions = GuardOptions;
 const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions; hasWarned?: boolean } | undefined>;
 const SHARED = Symbol.for("curfew.next");
 
-/** Sets what the environment does not. Call it in `register` of `instrumentation.ts`. */
+/** Supplies settings that aren't in the environment. Call it from `register` in `instrumentation.ts`. */
 export function configure(settings: WebSettings): void {
   shared[SHARED]?.sessions?.close();
   shared[SHARED] = { settings };
@@ -39,7 +39,10 @@ function sessions(): Sessions {
   return (state.sessions ??= new Sessions(state.settings));
 }
 
-/** Returns the session of the present request, in server components and server actions. Only actions can log in and out. A route handler needs `route`. */
+/**
+ * Returns the current request's session in server components and server actions. Only actions can log in and out. In a
+ * route handler, use `route` instead.
+ */
 export function curfew(): Promise<RequestSession> {
   return mustBeAwaited("curfew()", openSession());
 }
@@ -87,8 +90,8 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
 }
 
 /**
- * Makes the function for `proxy.ts`: only logged-in users reach the pages behind it. Only here can the response to a page
- * be 503, or delete the cookie of a session that has ended.
+ * Creates the function for `proxy.ts`, which lets only logged-in users reach the pages behind it. This is the only
+ * place where a page request can return 503 or delete the cookie of an ended session.
  */
 export function protect(options: ProtectOptions = {}): (request: NextRequest) => Promise<Response> {
   const guard = makeGuard(options);

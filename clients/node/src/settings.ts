@@ -3,23 +3,26 @@ import { ApiKeyRefused, SettingsError } from "./errors.js";
 import { noteRealUse, standIn } from "./stand-in.js";
 
 /**
- * The settings that the client, the verifier and the web part share. Each has a default, and most can come from the
- * environment.
+ * The settings shared by the client, the verifier, and the web integrations. Each has a default, and most can be set in
+ * the environment.
  */
 export interface Settings {
-  /** The addresses of the nodes. Default: `CURFEW_URL`, separated by commas or spaces, else `http://127.0.0.1:7400`. */
+  /**
+   * The node addresses. Default: `CURFEW_URL`, separated by commas or spaces, or `http://127.0.0.1:7400` if it is
+   * unset.
+   */
   nodes?: string | readonly string[] | undefined;
-  /** The API key. Default: `CURFEW_API_KEY`, else the content of the file in `CURFEW_KEY_FILE`. */
+  /** The API key. Default: `CURFEW_API_KEY`, or the contents of the file in `CURFEW_KEY_FILE`. */
   apiKey?: string | undefined;
-  /** The issuer of the JWTs. Default: `CURFEW_ISSUER`, else what a node says. */
+  /** The issuer of the JWTs. Default: `CURFEW_ISSUER`, or the issuer that a node reports. */
   issuer?: string | undefined;
-  /** The name that a JWT must have in `aud`. Default: `CURFEW_AUDIENCE`, else `curfew`. */
+  /** The name that a JWT's `aud` claim must contain. Default: `CURFEW_AUDIENCE`, or `curfew` if it is unset. */
   audience?: string | undefined;
-  /** For how long after its end a JWT is accepted, because clocks differ: 0 to 10 seconds. Default: 5. */
+  /** How long a JWT is accepted after it expires, to allow for clock skew: 0 to 10 seconds. Default: 5. */
   leewaySeconds?: number | undefined;
-  /** The time for a whole call, over all nodes, in milliseconds. Default: 10,000. */
+  /** The timeout for an entire call across all nodes, in milliseconds. Default: 10,000. */
   timeoutMs?: number | undefined;
-  /** The certificate of a private CA (PEM), besides the CAs that Node.js trusts. Default: the file in `CURFEW_CA_FILE`. */
+  /** A private CA certificate (PEM) to trust in addition to the Node.js CAs. Default: the file in `CURFEW_CA_FILE`. */
   ca?: string | Uint8Array | undefined;
 }
 

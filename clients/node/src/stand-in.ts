@@ -1,4 +1,7 @@
-/** Where `curfew/testing` takes the place of the cluster. Without that module, there is no stand-in. */
+/**
+ * The hook through which `curfew/testing` replaces the cluster with a fake. It is unused unless that module is
+ * imported.
+ */
 import type { HttpResponse } from "./http/http.js";
 import type { Clock } from "./verifier/clock.js";
 import type { Core } from "./verifier/core.js";

@@ -1,6 +1,6 @@
 /**
- * Tests of your application without a cluster or an API key. Import this module before the application. Then a stand-in in
- * memory takes the place of the nodes, while your guards, cookies and streams are the real ones.
+ * Lets you test your application without a cluster or an API key. Import this module before the application. An
+ * in-memory fake then replaces the nodes, while your guards, cookies, and streams run unchanged.
  *
  *     import { cluster } from "curfew/testing";
  *     const { headers } = cluster.login("ada", { claims: { role: "admin" } });
@@ -23,9 +23,9 @@ if (slot.wasRealUsed === true && slot.standIn === undefined) {
   throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
 }
 
-// After `jest.resetModules`, the stand-in is one of an earlier copy of the class.
+// After `jest.resetModules`, the fake is an instance of an earlier copy of the class.
 const shared = slot as { standIn?: TestCluster };
 
-/** The stand-in that each `curfew()`, `Sessions`, `Client` and `Verifier` of this test uses. */
+/** The fake cluster that every `curfew()`, `Sessions`, `Client`, and `Verifier` in this test uses. */
 export const cluster: TestCluster = shared.standIn ?? new TestCluster();
 slot.standIn = cluster;

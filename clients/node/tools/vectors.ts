@@ -1,5 +1,6 @@
 /**
- * Runs the test vectors of verifier/docs/feed-protocol.md, each twice: with the texts of the stream whole, and byte by byte.
+ * Runs each test vector of verifier/docs/feed-protocol.md twice: once with the stream's chunks intact, and once byte by
+ * byte.
  *
  *     npm run vectors -- ../../verifier/tests/vectors
  */
@@ -35,7 +36,7 @@ export interface Story {
   steps: Step[];
 }
 
-/** A verifier that lives through a story. */
+/** A verifier that runs through one scenario. */
 class Run {
   readonly #story: Story;
   readonly #pieceBytes: number;
@@ -54,7 +55,7 @@ class Run {
     this.#tracker = new Tracker(this.#core);
   }
 
-  /** Does a step. Throws if the verifier does something else than the story says. */
+  /** Runs one step. Throws if the verifier's behavior differs from the scenario. */
   step(step: Step): void {
     [this.#clock.bootUs, this.#clock.wallMs] = [step.boot_us, step.wall_ms];
     const now = this.#core.clock.read();
@@ -136,7 +137,7 @@ function expect(what: string, is: unknown, should: unknown): void {
   if (is !== should) throw new Error(`${what} is ${String(is)}, and should be ${String(should)}`);
 }
 
-/** Runs a story, and returns what went wrong, or `null`. */
+/** Runs a scenario. Returns a description of the failure, or `null` if it passes. */
 export function runStory(story: Story): string | null {
   for (const pieceBytes of [Infinity, 1]) {
     const run = new Run(story, pieceBytes);
@@ -151,7 +152,7 @@ export function runStory(story: Story): string | null {
   return null;
 }
 
-/** Reads the stories of a folder. */
+/** Reads the scenarios in a directory. */
 export function readStories(folder: string): Story[] {
   const files = readdirSync(folder).filter((name) => name.endsWith(".json"));
   return files.sort().map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Story);

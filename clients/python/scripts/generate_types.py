@@ -23,7 +23,7 @@ OPERATIONS = [
     ("/v1/users/{user_id}/sessions", "get"),
 ]
 POSITIONAL = {"StartRequest": {"user_id"}}
-"""Members that a method takes as a parameter of their own, so they are absent from its options."""
+"""Fields that a method takes as separate parameters, and that are therefore omitted from its options."""
 HEAD = '''\
 """The requests and responses of the HTTP API, as docs/reference/openapi.json describes them.
 

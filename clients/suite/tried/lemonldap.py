@@ -62,7 +62,7 @@ class Portal(Application):
         settings["globalStorageOptions"] = options
         if not has_cache:
             settings |= {"localSessionStorage": "", "handlerInternalCache": 0}
-        # Each worker has a cache of its own, so only with one worker does each page meet it.
+        # Each worker has a separate cache, so every page hits the same cache only with a single worker.
         self.server = start_portal(site, install.from_debian(*PACKAGES), settings, 1 if has_cache else 4)
 
     def log_in(self, user: str) -> Browser:

@@ -1,8 +1,8 @@
-//! A bare actix-web server, which `scripts/bench` compares with `authenticate`. It parses a JSON
-//! body and answers with JSON, and has no state. Like a node, it has one worker for each core.
+//! A bare actix-web server that `scripts/bench` compares with `authenticate`. It is stateless: it
+//! parses a JSON body and returns JSON. Like a node, it runs one worker per core.
 //!
-//! Usage: `bare ADDRESS FILE`. FILE contains a whole HTTP response. The server answers every POST
-//! with the headers and the JSON value of that response, which it serializes again each time.
+//! Usage: `bare ADDRESS FILE`. FILE contains a complete HTTP response. For every POST, the server
+//! returns that response's headers and JSON value, serializing the value each time.
 
 #![forbid(unsafe_code)]
 

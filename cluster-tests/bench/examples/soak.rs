@@ -17,7 +17,7 @@ fn main() -> ExitCode {
         return ExitCode::from(USAGE);
     }
     watchdog::watch(options.bound());
-    // The harness panics when it cannot go on, and has printed the reason by then.
+    // The harness prints the reason and then panics when it cannot continue.
     let passed = std::panic::catch_unwind(|| {
         let plan = ClusterPlan::new("soak", soak::NODES)
             .production_timers()

@@ -1,14 +1,14 @@
-//! The driver of `scripts/bench`. It compares Curfew with a peer: another program on the same
-//! machine, measured in the same run. `examples/bench.rs` has its `main`.
+//! The driver for `scripts/bench`. It compares Curfew with a peer: other software that is measured
+//! on the same machine in the same run. Its `main` is in `examples/bench.rs`.
 //!
-//! - `rows` has the measurements. `rounds` lets Curfew and the peer take turns. `report` makes the
-//!   table.
-//! - `nodes` starts Curfew, and `peers` the other programs.
-//! - `wrk`, `session_store` and `crowd` send requests.
+//! - `rows` contains the measurements, `rounds` alternates between Curfew and the peer, and
+//!   `report` builds the table.
+//! - `nodes` starts Curfew, and `peers` starts the other software.
+//! - `wrk`, `session_store`, and `crowd` send requests.
 //! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers that lose their node.
-//! - `program` starts and ends programs. [`machine`] reads what the system reports.
+//! - `program` starts and stops processes. [`machine`] reads system statistics.
 //!
-//! [`soak`] is the driver of `scripts/soak`.
+//! [`soak`] is the driver for `scripts/soak`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! One line of the table: a figure of Curfew, and perhaps that of a peer.
+//! One line of the table: Curfew's result and, optionally, a peer's.
 
 use super::progress::grouped;
 use super::spread::RoundSpread;

@@ -1,4 +1,4 @@
-//! Curfew's side of a comparison: a cluster of the measured program, with its default settings.
+//! Curfew's side of a comparison: a cluster that runs the measured binary with default settings.
 
 use super::options::BenchOptions;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -43,7 +43,7 @@ pub struct BenchOptions {
     /// The file for the results as JSON; `-` is standard output.
     #[arg(long, value_name = "FILE|-")]
     pub json: Option<PathBuf>,
-    /// The program that is measured.
+    /// The binary to measure.
     #[arg(long, value_name = "FILE", overrides_with = "node")]
     #[arg(value_parser = |path: &str| std::path::absolute(path))]
     pub node: PathBuf,

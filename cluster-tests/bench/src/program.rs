@@ -1,5 +1,5 @@
-//! Starts other programs. Each ends when its value is dropped, or else with the process group that
-//! `scripts/bench` creates.
+//! Starts child processes. Each is killed when its value is dropped, or otherwise along with the
+//! process group that `scripts/bench` creates.
 
 use super::NoFigure;
 use cluster_tests::clock::{now_us, park};
@@ -22,7 +22,7 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Starts the program. Its output goes to `<folder>/<name>.log`.
+    /// Starts the process, writing its output to `<folder>/<name>.log`.
     pub(crate) fn start(
         name: &str,
         folder: &Path,
@@ -59,7 +59,7 @@ impl Program {
         Ok(())
     }
 
-    /// Waits until the program has ended with success, and returns its output.
+    /// Waits for the process to exit successfully, and returns its output.
     pub(crate) fn finish(mut self, within: Duration) -> Result<String, NoFigure> {
         let began_us = now_us();
         loop {
@@ -92,7 +92,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // The program may have ended by itself.
+        // The process may have already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -120,7 +120,7 @@ pub(crate) fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
 pub(crate) fn allow_many_files() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
-    // Ignore an error: the present limit may be enough.
+    // Ignore errors, because the current limit may be sufficient.
     let _ = setrlimit(Resource::Nofile, limit);
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Prints the progress on standard error, with the seconds since the beginning.
+//! Prints progress and the elapsed seconds to standard error.
 
 use cluster_tests::clock::now_us;
 

@@ -1,5 +1,5 @@
-//! Says which of many sockets can be read, for the loads of the benchmarks and the soak. They
-//! measure on Linux only.
+//! Polls many sockets for readability, for the benchmark and soak load generators. They take
+//! measurements only on Linux.
 
 use std::io;
 use std::net::TcpStream;

@@ -68,7 +68,7 @@ impl NodeApi<'_> {
     }
 }
 
-/// Sends a request. A response that is no success is an error.
+/// Sends a request, and treats any unsuccessful response as an error.
 pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
     require_success(wire.ask(request)?)
 }

@@ -1,4 +1,4 @@
-//! Lets Curfew and a peer take turns, so that both meet the same state of the machine.
+//! Alternates between Curfew and a peer so that both run under the same machine conditions.
 
 use super::NoFigure;
 use super::line::{Line, Unit};

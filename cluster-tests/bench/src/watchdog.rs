@@ -1,5 +1,5 @@
-//! Ends all programs of the benchmark when the time is up, or when the script that started it is
-//! gone.
+//! Kills all of the benchmark's processes when the time limit is reached or the parent script
+//! exits.
 
 use cluster_tests::clock::{now_us, park};
 use rustix::process::{Signal, getpgrp, getpid, getppid, kill_process_group};

@@ -1,4 +1,4 @@
-//! Runs wrk, which makes the load on HTTP servers.
+//! Runs wrk to generate load on HTTP servers.
 
 use super::NoFigure;
 use super::program::{self, Program};

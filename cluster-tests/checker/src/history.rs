@@ -187,7 +187,7 @@ pub enum Verdict {
 pub enum Response {
     /// No response came, or it says that the write may have been done.
     Unknown,
-    /// The node or the verifier cannot serve now. A write was certainly not done.
+    /// The node or verifier is unavailable. A write was definitely not applied.
     Unavailable,
     /// The cluster has decided against the write.
     Refused,

@@ -1,4 +1,4 @@
-//! The rules for what nodes and verifiers say about a session.
+//! Rules for the session states that nodes and verifiers report.
 
 use crate::history::{Call, History, JwtFacts, Reach, Request, Response, Verdict};
 use crate::lifecycle::{Lifecycle, Lifecycles, Proof, earliest};

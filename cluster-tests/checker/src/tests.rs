@@ -1,4 +1,4 @@
-//! Each rule finds a history that breaks it, and passes the nearest one that does not.
+//! Each rule must reject a history that violates it and accept the closest history that does not.
 
 use crate::history::Verdict::{Active, Expired, Invalid, KeyWithdrawn, NotFound, Revoked};
 use crate::history::{

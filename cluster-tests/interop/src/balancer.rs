@@ -1,6 +1,6 @@
-//! Runs the balancers of `configs/proxies/` in front of the nodes. No start of a
-//! session may fail when a leader dies. Users with a session are served while a node does not
-//! answer, and while the cluster is full.
+//! Runs the load balancers from `configs/proxies/` in front of the nodes. Session creation must not
+//! fail when a leader dies. Users who have a session must still be served while a node is
+//! unresponsive and while the cluster is full.
 
 use super::faults::NodeFault;
 use super::page::example;

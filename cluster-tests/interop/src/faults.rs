@@ -1,4 +1,4 @@
-//! What can be wrong with a node behind a proxy.
+//! Faults to inject into a node behind a proxy.
 
 use cluster_tests::cluster::TestCluster;
 use std::net::{SocketAddr, TcpListener, TcpStream};

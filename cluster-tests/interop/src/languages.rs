@@ -1,4 +1,4 @@
-//! Runs the programs of `clients/examples/` and `docs/use/http.md`, which use no package of Curfew.
+//! Runs the examples in `clients/examples/` and `docs/use/http.md`, which don't use a Curfew SDK.
 
 use super::page::{code, example};
 use super::{
@@ -130,7 +130,7 @@ fn java(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResu
     with(given, command)
 }
 
-/// Revokes sessions until the program prints a revocation.
+/// Revokes sessions until the example prints a revocation.
 fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let node = installed("node")?;
     let program = write(

@@ -128,7 +128,7 @@ fn fetched(command: &mut Command) -> Result<(), ExampleResult> {
         })
 }
 
-/// A running program. Dropping this value ends the program.
+/// A child process that is terminated when this value is dropped.
 struct Running(Child);
 
 impl Running {
@@ -143,8 +143,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Send SIGTERM, not SIGKILL: some programs have child processes, and only the program can
-        // end them.
+        // Send SIGTERM rather than SIGKILL, so that the process can stop its own children.
         if let Some(pid) = i32::try_from(self.0.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process(pid, Signal::TERM);
         }

@@ -37,7 +37,7 @@ const TRAEFIK_MAX: Duration = Duration::from_secs(32);
 struct Unavailable {
     status: u16,
     retry_after: Option<&'static str>,
-    /// The longest time until the answer.
+    /// The maximum response time.
     within: Duration,
 }
 
@@ -279,7 +279,8 @@ fn guards(
     let session = client.start_surely(1, "ada");
     wait_until("the proxy answers", || {
         match send(at, "GET", "/app", Some(&session.token)) {
-            // Some proxies listen before they have read their routes, and answer 404 until then.
+            // Some proxies start listening before they have loaded their routes, and return 404
+            // until then.
             Ok(HttpAnswer {
                 status: 404, text, ..
             }) => Err(text),

@@ -1,4 +1,4 @@
-//! Runs the files of `configs/proxies/` that ask a `curfew verifier`.
+//! Runs the files in `configs/proxies/` that use a `curfew verifier` sidecar.
 
 use super::languages::{ProgramEnvironment, USER, given};
 use super::page::example;

@@ -1,8 +1,9 @@
-//! A read index from a follower and the leader alone, in a model of Raft. The shipping code decides:
-//! [`curfew_consensus::raft::PairLeader`]. The proof is in `verifier/docs/freshness.md`.
+//! Obtains a read index from just one follower and the leader, in a model of Raft. The production
+//! code makes the decisions: [`curfew_consensus::raft::PairLeader`]. The proof is in
+//! `verifier/docs/freshness.md`.
 //!
-//! No read index may be below an entry that was committed before the read began. That includes every
-//! write that was acknowledged by then.
+//! No read index may be below an entry that was committed before the read began. That includes
+//! every write that was acknowledged by then.
 
 mod raft;
 mod world;

@@ -1,7 +1,7 @@
-//! One node of Raft, with the votes and memberships of openraft (`leader_id_std`).
+//! One Raft node, with openraft's votes and memberships (`leader_id_std`).
 //!
-//! The model allows more than openraft does: there is no pre-vote and no lease, a learner may
-//! campaign, and a removed leader goes on leading. So it also covers a transfer of leadership.
+//! The model is more permissive than openraft: there is no pre-vote or lease, a learner may
+//! campaign, and a removed leader keeps leading. It therefore also covers leadership transfer.
 
 use curfew_consensus::raft::PairVote;
 use curfew_model::domain::NodeId;

@@ -1,4 +1,4 @@
-//! Random choices, from the same dice as those of the nodes.
+//! Random choices, from the same RNG that the nodes use.
 
 use curfew_platform::dice;
 use std::ops::RangeInclusive;

@@ -1,8 +1,8 @@
-//! The disk and the network of a node in the simulator.
+//! A node's disk and network in the simulator.
 //!
-//! With `--cfg curfew_simulation`, `curfew-consensus` uses this crate in place of `curfew-store`, and
-//! [`process`] in place of its module `machine`. A simulation has one thread, and that thread holds its
-//! network and its dice.
+//! With `--cfg curfew_simulation`, `curfew-consensus` uses this crate instead of `curfew-store`,
+//! and [`process`] instead of its `machine` module. A simulation runs on one thread, which owns its
+//! network and RNG.
 
 #![forbid(unsafe_code)]
 

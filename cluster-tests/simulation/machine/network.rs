@@ -1,7 +1,8 @@
 //! The network between the hosts, and true time.
 //!
-//! A connection behaves as one of TCP does: its bytes arrive in order or never. So a fault can delay them,
-//! or end the connection. What a host has sent still arrives after it has closed the connection.
+//! Connections behave like TCP: bytes arrive in order or not at all, so a fault can only delay them
+//! or close the connection. Data that a host has already sent still arrives after it closes the
+//! connection.
 
 use crate::chance;
 use bytes::Bytes;
@@ -63,7 +64,7 @@ pub struct Network {
 #[derive(Default, Clone, Copy)]
 struct Link {
     delay_ms: u64,
-    /// How many faults cut it at present.
+    /// The number of faults that currently cut it.
     cuts: u32,
 }
 

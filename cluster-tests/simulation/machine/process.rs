@@ -1,4 +1,4 @@
-//! Has the same names as the module `machine` of `curfew-consensus`.
+//! Provides the same items as the `machine` module of `curfew-consensus`.
 
 use crate::chance;
 use curfew_platform::clock::wait::sleep;

@@ -1,5 +1,5 @@
-//! tokio for openraft, with the simulator's dice. openraft's own `DeterministicRng` works only in tasks
-//! that openraft has started.
+//! A tokio runtime for openraft that uses the simulator's RNG. openraft's own `DeterministicRng`
+//! works only in tasks that openraft has started.
 
 use curfew_platform::dice;
 use openraft::{AsyncRuntime, TokioRuntime};

@@ -1,4 +1,4 @@
-//! Sockets on the simulated network, with the methods of tokio's that a node uses.
+//! Sockets on the simulated network. They implement the tokio socket methods that a node uses.
 
 use crate::network::{self, Backlog, Host};
 use bytes::{Buf as _, Bytes};

@@ -1,4 +1,4 @@
-//! The program behind `scripts/simulate`.
+//! The binary that `scripts/simulate` runs.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Runs seeds on all cores until one fails, and says how to repeat that one.
+//! Runs seeds on all cores until one fails, and prints how to reproduce the failure.
 
 use crate::world::{self, Summary};
 use curfew_platform::clock::Clock;
@@ -89,7 +89,7 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
     !has_failed.into_inner()
 }
 
-/// Each seed has a new thread, and so a new network and new dice.
+/// Each seed runs on a new thread, and therefore gets a new network and RNG.
 fn simulate(seed: u64) -> Result<Summary, Violation> {
     let thread = thread::Builder::new().name(format!("seed {seed}"));
     let running = thread

@@ -1,5 +1,5 @@
-//! `confirm=everywhere` over HTTP: which verifiers count, which leases must expire first, and what
-//! is refused before anything is done.
+//! `confirm=everywhere` over HTTP: which verifiers are included, which leases must expire first,
+//! and which requests are rejected without making changes.
 
 use crate::feed::Events;
 use crate::node::{HttpNode, KEY, start_with_default_timers};

@@ -144,9 +144,9 @@ fn private_keys(view: &View) -> Vec<String> {
 
 /// Encodes a private key in several ways.
 ///
-/// The Base64 of a text depends on its offset within a group of three bytes, so there is one part
-/// for each offset. Hexadecimal and a list of numbers do not depend on it. All keys have the same
-/// first bytes in their PKCS #8 documents, so only the bytes after them count.
+/// The Base64 encoding of a byte string depends on its offset within a group of three bytes, so
+/// there is one part for each offset. Hexadecimal and a list of numbers do not depend on it. All
+/// keys have the same first bytes in their PKCS #8 documents, so only the bytes after them count.
 fn forms(pkcs8: &[u8]) -> Vec<String> {
     const HEAD: usize = 36;
     let secret = &pkcs8[HEAD..HEAD + 30];

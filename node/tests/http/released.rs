@@ -1,5 +1,5 @@
-//! Data directories that released programs wrote. This release must open each of them without a
-//! loss.
+//! Data directories written by released binaries. This release must open each of them without
+//! losing data.
 //!
 //! `node/tests/released/README.md` says which release wrote each of them. These tests do not age:
 //! the sessions live for ten years, and an operator has accepted the clock, in case the last entry

@@ -1,5 +1,5 @@
-//! The scope of every route, checked on a real node. A key with all other scopes is refused, and
-//! the error names the missing scope. A key with this scope alone is accepted.
+//! Checks the scope of every route on a real node. A key with all other scopes is rejected with an
+//! error that names the missing scope, and a key with only that scope is accepted.
 
 use crate::doors::path;
 use crate::node::{HttpNode, NewApiKey, node};
@@ -93,7 +93,8 @@ fn every_route_needs_exactly_its_own_scope() {
         } else {
             route.method.as_str()
         };
-        // The node would wait ten seconds for the unknown member 9, but rejects a malformed ID at once.
+        // The node would wait ten seconds for node 9 to appear, but rejects a malformed ID
+        // immediately.
         let target = path(route).replace("/9/admit", "/x/admit");
         let what = format!("{method} {}", route.pattern);
         let refused = node.ask_as(keys.all_but(scope), method, &target, None);

@@ -1,6 +1,5 @@
-//! No log line may have a secret that a node handed out or that a client sent. This module searches
-//! every log line of the nodes of this process for all these secrets, also the lines of level
-//! `debug`.
+//! No log line may contain a secret that a node issued or a client sent. This module searches every
+//! log line of this process's nodes for those secrets, including lines at the `debug` level.
 
 use serde_json::Value;
 use std::collections::HashMap;
@@ -11,7 +10,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
 
-/// Shorter texts are no secrets. Every log has them.
+/// Shorter strings are not treated as secrets, because they occur in every log.
 const SECRET_MIN: usize = 16;
 /// The search looks for this many first bytes of a secret before it compares the rest.
 const START: usize = 12;
@@ -22,8 +21,8 @@ const SECRET_MAX: usize = 2_048;
 
 /// Secrets by their first bytes.
 struct LoggedSecrets {
-    /// One bit for every three bytes with which a secret may begin. Most positions of a text are
-    /// skipped by this check alone.
+    /// One bit for each three-byte prefix that a secret may start with. This check alone skips most
+    /// positions in a log.
     firsts: Vec<u64>,
     by_start: HashMap<[u8; START], Vec<String>>,
 }

@@ -68,7 +68,8 @@ fn links_of_pages_lead_to_files_and_headings() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
-/// Messages of the program, comments and alerts name a page by its path from the root.
+/// The binary's messages, comments, and alerts refer to a page by its path from the repository
+/// root.
 #[test]
 fn pages_that_other_files_name_exist() {
     let (mut broken, mut count) = (Vec::new(), 0);

@@ -55,7 +55,7 @@ fn labels(selector: &str) -> Vec<&str> {
     labels
 }
 
-/// The texts between `start` and `end`.
+/// The substrings between `start` and `end`.
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
     text.split(start)
         .skip(1)
@@ -63,8 +63,8 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// The metrics and labels in `text` that no node has. `text` is an expression, with the texts that
-/// use its labels.
+/// The metrics and labels in `text` that no node exports. `text` is an expression, along with the
+/// messages that use its labels.
 fn unknown(text: &str) -> Vec<String> {
     let (mut unknown, mut known_labels) = (
         Vec::new(),

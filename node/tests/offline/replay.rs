@@ -293,7 +293,7 @@ impl Graveyard {
         let now = state.last_at();
         for rev in 1..=state.last_applied() {
             let session = state.session_by_rev(rev);
-            // The session of a visitor may give way to others.
+            // An anonymous session may be evicted.
             let session = session.filter(|session| session.user_id.is_some());
             let status = session.map(|session| state.session_status(&session, now));
             match (status, self.dead.get(&rev)) {

@@ -1,6 +1,7 @@
-//! G6 in virtual time: months of key rotations, by operators and by the periodic tasks of leaders,
-//! which may be late, doubled or replaced. A verifier that fetches the JWKS once a day, and hears
-//! of nothing in between, refuses no healthy JWT. Every JWT that may be exchanged can be exchanged.
+//! G6 in virtual time: months of key rotations by operators and by leaders' periodic tasks, which
+//! may be late, duplicated, or replaced. A verifier that fetches the JWKS once a day and receives
+//! no updates in between never rejects a valid JWT. Every JWT that is eligible for exchange can be
+//! exchanged.
 
 use curfew_model::command::{
     Command, Init, Outcome, Refusal, Request, RetireSigningKeys, RotateSigningKey,

@@ -2,7 +2,7 @@
 //! that modules have no circular dependencies, that `curfew-model` is pure, and that no function is
 //! called `of`.
 //!
-//! This is a text search, not a parser. It ignores comments.
+//! The checks search the source code without parsing it, and ignore comments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -160,7 +160,7 @@ fn indexes_by_string(line: &str) -> bool {
     let code = line.split("//").next().unwrap_or_default();
     let ends_a_value = |it| is_name(it) || ")]?".contains(it);
     let mut brackets = code.match_indices("[\"");
-    // A text that begins with a slash is the path of a request.
+    // A string that starts with a slash is a request path.
     let mut lookups = code.split(".get(\"").skip(1);
     brackets.any(|(at, _)| code[..at].ends_with(ends_a_value))
         || lookups.any(|name| !name.starts_with('/'))
@@ -486,7 +486,7 @@ impl File {
     }
 }
 
-/// The paths in a text, with each name of a group in braces as a path of its own.
+/// The paths in `code`, with each name in a braced group expanded to a separate path.
 fn paths_in(code: &str) -> Vec<NamedPath> {
     let mut found = Vec::new();
     let mut rest = code;

@@ -44,7 +44,7 @@ impl Shell<'_> {
         String::from_utf8(output.stderr).expect("text")
     }
 
-    /// Waits until the list of the newest entries has a text.
+    /// Waits until the list of the newest entries contains `text`.
     fn wait_for_entry(&self, text: &str) {
         wait_until(&format!("the audit log has {text:?}"), || {
             self.print(&["audit", "list"]).contains(text)

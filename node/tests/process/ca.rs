@@ -1,5 +1,5 @@
-//! The cluster's CA: strict clients, its replacement, and its way through a restart, a change of the
-//! secret, a theft and a restore.
+//! The cluster's CA: strict clients, replacing the CA, and how it is affected by a restart, a
+//! secret rotation, a compromise, and a restore.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use crate::tls::handshake;
@@ -571,7 +571,8 @@ fn lost_secret_is_reported_and_a_reset_helps() {
     node.shows(&node.ca());
 }
 
-/// Answers a theft, and goes on with the new root API key. Returns what the command has said.
+/// Replaces a compromised secret and switches to the new root API key. Returns the command's
+/// output.
 fn replace_secret(home: &TestFolders, node: &mut Node, flags: &[&str]) -> String {
     let key = home.path("root.key");
     let said = node.run(

@@ -1,4 +1,4 @@
-//! `curfew demo`: two devices, one logout, and nothing that stays behind.
+//! `curfew demo`: two devices, one logout, and a complete cleanup.
 
 use crate::node::BINARY;
 use rustix::process::Signal;

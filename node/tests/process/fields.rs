@@ -1,4 +1,5 @@
-//! The commands say when Curfew sees no user in stored sessions, and lead to the setting.
+//! Commands report when Curfew cannot identify the user of stored sessions, and point to the
+//! setting.
 
 use crate::node::{ApiClient, CommandExt as _, curfew, serve};
 use base64::Engine as _;

@@ -1,4 +1,4 @@
-//! Texts that people choose stay the same on their way from a command to a real node.
+//! User-chosen strings pass unchanged from a command to a real node.
 
 use crate::node::{CommandExt as _, curfew, serve};
 use serde_json::{Value, json};

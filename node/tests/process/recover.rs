@@ -1,4 +1,4 @@
-//! `curfew recover clock` beside a node that does not answer.
+//! `curfew recover clock` with an unresponsive node.
 
 use crate::node::curfew;
 use rustix::process::Signal;

@@ -1,4 +1,4 @@
-//! What the cluster secret encrypts, through a change of the secret, a theft and a restore.
+//! Data encrypted with the cluster secret, across a secret rotation, a compromise, and a restore.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ impl Node {
         command.at(&self.process).printed(succeeds)
     }
 
-    /// The answer to one command of the Redis protocol.
+    /// Returns the reply to one Redis command.
     fn redis(&self, words: &[&str]) -> String {
         RedisClient::log_in(self.redis, &self.root).call(words)
     }
@@ -170,7 +170,7 @@ fn kept_sessions_are_those_not_given_away() {
     let (node, shown) = Node::filled(&home);
     let later = node.login("bob", None);
     node.back_up(&home);
-    // A rewrap does not change what the thief has.
+    // A rewrap does not affect the data that the attacker already has.
     let mut node = node.restart(&home, &[NEW, OLD]);
     node.run(&["secret", "rewrap"], true);
     assert!(node.has_the_stored_session() && node.accepts(&shown));

@@ -118,7 +118,7 @@ fn log_of_writes(level: &str) -> Vec<Value> {
 
 fn store_and_delete(redis: SocketAddr, api_key: &str) {
     let mut client = RedisClient::log_in(redis, api_key);
-    // The end of a session without a user is no revocation.
+    // Deleting a session that has no user is not a revocation.
     let value = json!({"cookie": {}, "passport": {"user": USER}, "cart": STORED_VALUE}).to_string();
     assert_eq!(
         client.call(&["SET", SESSION_KEY, &value, "EX", "600"]),

@@ -1,7 +1,7 @@
-//! A node answers, and can be stopped, while it is still reading its store.
+//! A node responds, and can be stopped, while it is still reading its store.
 //!
-//! The header of the store is a named pipe here. So a start lasts until the test writes the header
-//! into it.
+//! The store's header is a named pipe in these tests, so startup blocks until the test writes the
+//! header to it.
 
 use crate::node::{CommandExt as _, curfew, exit_reason, serve};
 use rustix::process::Signal;

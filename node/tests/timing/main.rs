@@ -51,6 +51,6 @@ fn silent_addresses_are_tried_at_once() {
         (Some(0), 9),
         "{report}"
     );
-    // One after the other, the nine addresses would take 27 seconds.
+    // Tried sequentially, the nine addresses would take 27 seconds.
     assert!(elapsed_ms < 15_000, "{elapsed_ms} ms");
 }

@@ -1,6 +1,5 @@
-//! The settings of the examples: the arguments are `EXAMPLE LISTEN NODE..`. The API key is in
-//! `CURFEW_API_KEY`, or in the file that `CURFEW_KEY_FILE` names, and the issuer is in
-//! `CURFEW_ISSUER`.
+//! Settings shared by the examples, which are run as `EXAMPLE LISTEN NODE..`. The API key is read
+//! from `CURFEW_API_KEY` or the file in `CURFEW_KEY_FILE`, and the issuer from `CURFEW_ISSUER`.
 
 use curfew_verifier::{Fact, Verifier};
 use std::env;
@@ -25,7 +24,7 @@ pub(crate) fn from_arguments() -> Result<(TcpListener, Verifier), Box<dyn Error>
         Err(_) => env::var("CURFEW_API_KEY")?,
     };
     let issuer = env::var("CURFEW_ISSUER").unwrap_or_else(|_| "http://127.0.0.1:7400".to_owned());
-    // Print the facts, which explain a refused API key or a wrong issuer.
+    // Print the verifier's events, which explain a rejected API key or a wrong issuer.
     let tell = |fact: &Fact| eprintln!("{fact:?}");
     let verifier = Verifier::builder()
         .nodes(nodes)

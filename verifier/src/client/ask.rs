@@ -1,9 +1,9 @@
-//! Asks a node about one JWT while the verifier is stale
+//! Checks a JWT with a node while the verifier is stale
 //! ([`StaleMode::AskANode`](crate::StaleMode::AskANode)).
 //!
-//! The consistency `local` is enough. A node answers such a request only while it is fresh, so it
-//! refuses what was revoked more than `max_staleness` before the request began. The answer counts
-//! only for a JWT whose signature and claims were checked here.
+//! `local` consistency is sufficient: a node serves such a request only while it is fresh, so it
+//! rejects any session that was revoked more than `max_staleness` before the request began. The
+//! response is trusted only for a JWT whose signature and claims were also checked locally.
 
 use super::url::url;
 use super::{Shared, wait};
@@ -18,19 +18,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// How many questions may wait to be sent. A further one is refused as stale.
+/// The maximum number of queued checks. Additional JWTs are rejected as stale.
 const WAITING_MAX: usize = 256;
 /// How many questions are sent at once.
 const AT_ONCE: usize = 32;
-/// How long all nodes together may take for an answer.
+/// The timeout for one check, across all nodes.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one node may take.
 const NODE_TIMEOUT: Duration = Duration::from_millis(700);
-/// A question that has waited longer than this is not sent, microseconds.
+/// A question that has waited longer than this is not sent, in microseconds.
 const WAITED_MAX_US: u64 = 2_000_000;
 /// How long a calling thread is blocked at most.
 const HELD_UP_MAX: Duration = Duration::from_secs(5);
-/// The longest response, bytes: a session with its attributes and claims.
+/// The longest response, in bytes: a session with its attributes and claims.
 const ANSWER_MAX_BYTES: usize = 256 * 1024;
 
 /// The queue of questions, as the verifying threads use it.
@@ -101,7 +101,7 @@ impl Asks {
     }
 }
 
-/// Answers questions for ever.
+/// Processes queued checks indefinitely.
 pub(super) async fn answer_all(
     shared: Shared,
     nodes: Arc<[Arc<str>]>,
@@ -147,7 +147,7 @@ async fn answer(shared: Shared, nodes: Arc<[Arc<str>]>, ask: Ask) {
     tell(verdict);
 }
 
-/// Asks one node after the other until one has an answer. The followed node comes first.
+/// Tries the nodes in order until one returns a result, starting with the followed node.
 async fn any(
     shared: &Shared,
     nodes: &[Arc<str>],
@@ -165,7 +165,7 @@ async fn any(
     None
 }
 
-/// The answer of one node, or `None` if it has none.
+/// Returns one node's result, or `None` if the node does not provide one.
 async fn one(
     shared: &Shared,
     node: &Arc<str>,
@@ -269,7 +269,7 @@ fn ended(code: String) -> Said {
     }
 }
 
-/// Whether a text looks like an error code. Nothing else is passed on to callers.
+/// Whether a string looks like an error code. Nothing else is passed on to callers.
 fn is_error_code(code: &str) -> bool {
     (1..=64).contains(&code.len())
         && code

@@ -1,12 +1,12 @@
-//! Randomness: nonces, and random pauses, so that many verifiers do not act at the same moment.
+//! Generates nonces, and the jitter that keeps many verifiers from acting at the same time.
 
 use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::time::Duration;
 
-/// 128 random bits as base64url. So no response can contain the nonce that was written before the
-/// request.
+/// Returns 128 random bits as base64url. A response that was written before the request cannot
+/// contain this value.
 pub(super) fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<16>())
 }

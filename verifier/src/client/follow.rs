@@ -1,5 +1,5 @@
-//! Follows one node after the other: fetches the list if necessary, reads the stream, and sends
-//! acknowledgements meanwhile.
+//! Follows one node at a time: fetches the revocation list if necessary, then reads the stream
+//! while sending acknowledgements.
 
 use super::http::{HEAD_MAX, HEAD_MIN, HttpResponse, lost};
 use super::nodes::{Left, Nodes, patience};
@@ -36,10 +36,10 @@ const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The longest patience with heartbeats that renew nothing. The patience grows while no node is
 /// better.
 const PATIENCE_MAX: Duration = Duration::from_secs(8);
-/// The longest response to an acknowledgement, bytes.
+/// The longest response to an acknowledgement, in bytes.
 const ACKED_MAX_BYTES: usize = 64 * 1024;
 
-/// Follows the nodes for ever.
+/// Follows the feed indefinitely, failing over between nodes.
 pub(super) async fn follow(shared: Shared, nodes: Arc<[Arc<str>]>, stale: StaleMode) {
     let mut nodes = Nodes::new(nodes.to_vec());
     let mut follow = Follow {

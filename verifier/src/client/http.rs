@@ -1,6 +1,5 @@
-//! HTTP requests to a node. They use no proxy and follow no redirect, so that only the node sees
-//! the API key. Every response but the stream is limited in time and size, and none may come from a
-//! cache.
+//! HTTP requests to a node. Proxies and redirects are disabled so that only the node sees the API
+//! key. Every response except the stream has a timeout and a size limit, and caching is disabled.
 
 use super::tls::tls_fault;
 use super::wait;

@@ -1,5 +1,5 @@
-//! Fetches the key set before it is needed: at the beginning, when the keys have changed, when a
-//! JWT names an unknown key, and every five minutes.
+//! Fetches the key set at startup, when the keys change, when a JWT specifies an unknown key, and
+//! every five minutes.
 
 use super::Shared;
 use super::http::{HEAD_MAX, HEAD_MIN};
@@ -17,8 +17,8 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 /// The longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Keeps the key set up to date, for ever. All requests during a fetch together cause one more
-/// fetch after it.
+/// Keeps the key set up to date indefinitely. Refresh requests that arrive during a fetch are
+/// merged into one additional fetch.
 pub(super) async fn keep(shared: Shared, nodes: Arc<[Arc<str>]>) {
     let (mut retry, mut head) = (RETRY_MIN, HEAD_MIN);
     loop {

@@ -1,5 +1,5 @@
-//! The I/O around `feed`: sockets, waits and randomness. It can delay the moment at which a
-//! verifier becomes fresh, but only the core decides whether the verifier is fresh.
+//! The I/O layer around `feed`: sockets, timers, and randomness. This layer can delay freshness,
+//! but only the core decides whether the verifier is fresh.
 
 mod ask;
 mod chance;
@@ -38,12 +38,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause between two of these checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Follows the feed for a [`Verifier`](crate::Verifier). The caller must run it, in a tokio runtime with time and
-/// I/O.
+/// Follows the revocation feed for a [`Verifier`](crate::Verifier). The caller must run it in a
+/// tokio runtime that has time and I/O enabled.
 ///
-/// With [`StaleMode::AskANode`], a thread that calls [`Verifier::verify`](crate::Verifier::verify) is blocked until the
-/// follower answers. So it must not be the only thread of this runtime; otherwise use
-/// [`Verifier::verify_async`](crate::Verifier::verify_async).
+/// With [`StaleMode::AskANode`], [`Verifier::verify`](crate::Verifier::verify) blocks its thread
+/// until the follower responds. If that thread is the runtime's only thread, use
+/// [`Verifier::verify_async`](crate::Verifier::verify_async) instead.
 #[must_use = "a verifier whose follower is not run is never fresh"]
 pub struct Follower {
     shared: Shared,

@@ -1,4 +1,4 @@
-//! Replaces `tls` without that feature. Plain HTTP needs no settings.
+//! Replaces the `tls` module when that feature is disabled. Plain HTTP needs no settings.
 
 use crate::{BuildError, TlsFault};
 use reqwest::ClientBuilder;

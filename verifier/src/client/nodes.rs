@@ -1,5 +1,5 @@
-//! Decides which node is followed, and how long to wait before the next one. Pure, except for
-//! random numbers.
+//! Selects the node to follow and the backoff before trying the next one. Pure, except for random
+//! numbers.
 
 use super::chance;
 use super::http::{HEAD_MAX, HEAD_MIN};

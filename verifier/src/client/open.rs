@@ -1,4 +1,4 @@
-//! An open stream, and the requests that are in progress beside it.
+//! An open stream and the requests that run concurrently with it.
 
 use super::chance;
 use super::http::HttpResponse;
@@ -17,7 +17,7 @@ const ANCHOR_AGAIN: Duration = Duration::from_secs(30);
 /// that check after this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
-/// A request in progress beside the stream.
+/// A request that runs concurrently with the stream.
 pub(super) type UnderWay<T = Result<HttpResponse, Loss>> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The progress of fetching the list.
@@ -34,7 +34,7 @@ pub(super) struct Pages {
 pub(super) struct Open {
     pub(super) node: Arc<str>,
     response: Response,
-    /// When the stream was opened: the boot clock, microseconds.
+    /// When the stream was opened: the boot clock, in microseconds.
     pub(super) opened_us: u64,
     /// Whether `hello` has arrived.
     pub(super) greeted: bool,
@@ -126,7 +126,7 @@ async fn done<T>(under_way: &mut Option<UnderWay<T>>) -> T {
     }
 }
 
-/// An event on a stream or beside it.
+/// An event from the stream, a concurrent request, or a timer.
 pub(super) enum Happened {
     Silence,
     Bytes(reqwest::Result<Option<bytes::Bytes>>),

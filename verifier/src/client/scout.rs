@@ -1,8 +1,8 @@
-//! Looks for a better node while the stream is silent or does not keep the verifier fresh.
+//! Probes for a better node while the stream is silent or does not keep the verifier fresh.
 //!
-//! The stream stays open meanwhile. The node, or this process, may only have had no processor for a
-//! while. A new stream would not help then, and each closed stream makes confirmations wait for a
-//! whole lease.
+//! The stream stays open during the search, because the node or this process may just have been
+//! starved of CPU. A new stream would not help in that case, and every closed stream makes
+//! confirmed revocations wait for a full lease.
 
 use super::http::{HEAD_MAX, HEAD_MIN};
 use super::url::url;
@@ -21,8 +21,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 /// How late a wait may end in a process that has enough processor time.
 const LATE_MAX: Duration = Duration::from_millis(100);
-/// How much a node must be ahead of the verifier to be better, and how long the stream may then take
-/// to recover. After an election, the nodes become fresh one after the other.
+/// How far ahead of the verifier a node must be to count as better, and how long the stream then
+/// has to recover. The margin is needed because nodes become fresh at different times after an
+/// election.
 const MARGIN: Duration = Duration::from_millis(250);
 
 /// What a node says about its own freshness. It decides only which node is followed, and renews no

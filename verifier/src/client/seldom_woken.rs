@@ -1,4 +1,4 @@
-//! Lets a future that is seldom woken share a task with one that is woken often.
+//! Lets a rarely woken future share a task with a frequently woken one.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

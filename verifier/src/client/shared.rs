@@ -1,4 +1,4 @@
-//! What the tasks of a follower share.
+//! State shared by the follower's tasks.
 
 use super::chance;
 use super::http::Http;

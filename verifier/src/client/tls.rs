@@ -1,4 +1,4 @@
-//! TLS to the nodes: which CAs are trusted, and why a connection failed.
+//! Configures the trusted CAs for connections to nodes, and classifies TLS failures.
 
 use crate::{BuildError, TlsFault};
 use reqwest::{Certificate, ClientBuilder};
@@ -39,8 +39,8 @@ impl Trust {
 /// The usable certificates in `pem`; `None` if `pem` has no usable one.
 #[must_use]
 pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
-    // After a byte-order mark, the parser would not recognise the first line, and would skip the
-    // first certificate.
+    // Strip any byte order mark. Otherwise the parser would not recognize the first line and would
+    // skip the first certificate.
     let pem = pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem);
     let certificates: Vec<CertificateDer<'_>> = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()

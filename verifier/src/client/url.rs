@@ -1,10 +1,10 @@
-//! The addresses of nodes and of their routes.
+//! Parses node addresses and builds request URLs.
 
 use crate::fact::Loss;
 use reqwest::Url;
 use std::sync::Arc;
 
-/// Why a text is not the address of a node.
+/// Why a string is not a valid node address.
 pub(crate) enum AddressError {
     /// What is wrong.
     Wrong(String),

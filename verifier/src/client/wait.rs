@@ -1,5 +1,5 @@
-//! Every wait of the crate. A wait is not a measurement: it may end late, and it decides nothing
-//! about freshness.
+//! All of the crate's timers and blocking waits. A wait may end late, so it is never used to
+//! measure time or to decide freshness.
 #![allow(clippy::disallowed_methods, reason = "all waits go here")]
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ impl Alarm {
         self.0.is_some()
     }
 
-    /// Waits until the alarm rings; for ever if it is not set.
+    /// Waits until the alarm fires, or forever if it is not set.
     pub(super) async fn rings(&mut self) {
         match &mut self.0 {
             Some(sleep) => sleep.as_mut().await,

@@ -1,4 +1,4 @@
-//! Tests of the core: what it receives, when, and which verdicts follow.
+//! Tests how the core's inputs and their timing affect verification results.
 
 use super::*;
 use crate::fixtures::{
@@ -421,8 +421,8 @@ fn withdrawn_key_is_remembered_while_published() {
     assert!(story.core.memory().is_empty(), "it is published no more");
 }
 
-/// A thread may be suspended between the proof of freshness and the look-up. Then it may find no
-/// revocation, and must not accept the JWT for that reason.
+/// A thread may be suspended between the proof of freshness and the lookup. If the revocation is
+/// deleted in the meantime, the JWT must still not be accepted.
 #[test]
 fn lookup_counts_only_in_a_complete_memory() {
     let story = CoreStory::new(settings());

@@ -1,8 +1,9 @@
-//! Turns the messages of a node into calls on the core. Uses no socket, no timer, and no clock but
-//! the core's.
+//! Translates a node's messages into calls on the core. This module uses no sockets or timers, and
+//! reads only the core's clock.
 //!
-//! The protocol rules of a verifier are here, whatever transport carries the bytes. [`Tracker`]
-//! says what to request, and processes the responses. The test vectors of the protocol run on it.
+//! It implements the verifier's side of the feed protocol independently of the transport.
+//! [`Tracker`] determines what to request and processes the responses. The protocol's test vectors
+//! run against it.
 
 mod position;
 // For Curfew's command line, which reads the same stream.

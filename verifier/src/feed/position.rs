@@ -4,10 +4,10 @@ use crate::jwt::INTEGER_MAX;
 use std::fmt;
 use std::str::FromStr;
 
-/// The longest position that is read, bytes.
+/// The maximum length of a position.
 const POSITION_MAX_BYTES: usize = 128;
 
-/// A position, as a node writes it: the cluster, and an index of its log.
+/// A position in the log, made up of a cluster ID and a log index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
     /// The id of the cluster.
@@ -16,7 +16,7 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The text is not a position.
+/// The string is not a valid position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a position: expected a cluster id, a dot and a log index, such as 7f3ac210.4711")]
 pub struct NoPosition;

@@ -1,7 +1,8 @@
-//! A parser for Server-Sent Events (WHATWG HTML, 9.2). Its input may be cut anywhere.
+//! An incremental parser for Server-Sent Events (WHATWG HTML, 9.2). The input can be split at any
+//! byte.
 
-/// The largest event that is read, bytes: all its lines, without their ends. No Curfew node sends a
-/// larger one.
+/// The largest event that is read, in bytes: all its lines, without their ends. No Curfew node
+/// sends a larger one.
 pub const EVENT_MAX_BYTES: usize = 1024 * 1024;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();

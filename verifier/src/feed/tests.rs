@@ -1,4 +1,4 @@
-//! Tests of streams: what a node writes, when it arrives, and which verdicts follow.
+//! Tests how the content and timing of a stream affect verification results.
 
 use super::*;
 use crate::Refused;
@@ -38,7 +38,7 @@ impl FeedServer {
         moment(crate::clock::Clock::wall_ms(&*self.clock))
     }
 
-    /// The members of a heartbeat, as of now.
+    /// Returns the heartbeat fields for the current time.
     fn pulse(&self, index: u64) -> Value {
         json!({"index": index, "fresh": true, "staleness_ms": 10, "max_staleness_ms": 2_000, "boot": self.boot, "t_ms": self.t_ms(), "now": self.now()})
     }
@@ -140,7 +140,7 @@ impl FeedStory {
         story
     }
 
-    /// A story whose list reached to log index 10, and whose stream has sent `hello`.
+    /// A scenario in which the list reached log index 10 and the stream has sent `hello`.
     fn live() -> Self {
         let mut story = Self::new();
         story.list(10, &[]).unwrap();
@@ -276,7 +276,7 @@ fn only_responses_with_an_open_nonce_are_anchors() {
         Err(FeedError::NotAsked),
         "a cache says it again"
     );
-    // The stream comes from another process than the list, and echoes no open nonce.
+    // The stream and the list come from different processes, and no pending nonce is echoed.
     story.node.boot = "boot-2";
     story.tracker.opened();
     for nonce in [Some("somebody"), Some(nonce.as_str()), None] {

@@ -1,5 +1,5 @@
-//! Parses the messages of a node. Unknown members are ignored. A revocation that cannot be
-//! understood is an error, and is never skipped.
+//! Parses messages from a node. Unknown fields are ignored, but an unreadable revocation is always
+//! an error and is never skipped.
 
 use super::position::Position;
 use crate::freshness::Beat;
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// The members of a heartbeat. `hello`, the list and the response to an acknowledgement have them
-/// too.
+/// The fields of a heartbeat, which also appear in `hello`, the list, and acknowledgement
+/// responses.
 #[derive(Deserialize, Debug)]
 pub(super) struct Pulse {
     #[serde(deserialize_with = "integer")]
@@ -28,7 +28,7 @@ pub(super) struct Pulse {
     boot: String,
     #[serde(deserialize_with = "integer")]
     t_ms: u64,
-    /// Cluster time, milliseconds since the epoch.
+    /// Cluster time, in milliseconds since the epoch.
     #[serde(rename = "now", deserialize_with = "moment")]
     pub(super) now_ms: u64,
 }
@@ -61,10 +61,10 @@ impl Pulse {
     }
 }
 
-/// Defines a message that also has the members of a heartbeat.
+/// Defines a message that includes the heartbeat fields.
 ///
-/// `#[serde(flatten)]` would do the same, but it first stores every unknown member, in twenty times
-/// the space.
+/// `#[serde(flatten)]` would have the same effect, but it buffers every unknown field first, which
+/// takes twenty times the space.
 macro_rules! with_pulse {
     ($name:ident { $($(#[$of_member:meta])* $member:ident: $type:ty,)* }) => {
         #[derive(Debug)]
@@ -213,7 +213,7 @@ impl<'de> Deserialize<'de> for Listed {
 }
 
 impl Flat {
-    /// Reads the scope. An error names the member that is missing or cannot be understood.
+    /// Reads the scope. An error identifies the field that is missing or invalid.
     fn scope(self) -> Result<Scope, &'static str> {
         match self.scope.as_str() {
             "session" => session(self.session_id.as_deref())

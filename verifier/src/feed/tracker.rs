@@ -1,14 +1,13 @@
-//! Processes the messages of the nodes, and calls the core in the required order.
+//! Processes messages from the nodes and calls the core in the required order.
 //!
-//! - Only `hello` and heartbeats of the stream renew freshness, by means of [`Anchors`]. Arrival
-//!   times, the list and acknowledgements never do. Every revocation that came earlier on the
-//!   stream must be stored first.
-//! - An anchor is a response that echoes our nonce. Each nonce is used for one request only, so the
-//!   response of a cache is no anchor.
-//! - The whole list must be fetched at the beginning, after `resync`, in another cluster, and after
-//!   the memory was full. Meanwhile revocations are stored, but nothing renews freshness and
-//!   nothing is acknowledged. This ends when the list is complete and reaches to where the stream
-//!   continued.
+//! - Only the stream's `hello` and heartbeats renew the lease, using [`Anchors`]. Arrival times,
+//!   the list, and acknowledgements never do. Every earlier revocation on the stream must be stored
+//!   first.
+//! - An anchor is a response that echoes the verifier's nonce. Each nonce is used for only one
+//!   request, so a cached response cannot be an anchor.
+//! - The full list must be fetched at startup, after `resync`, after the cluster changes, and after
+//!   the memory was full. Until the list is complete and reaches the position where the stream
+//!   resumed, revocations are stored, but the lease is not renewed and nothing is acknowledged.
 
 use super::position::Position;
 use super::sse::{EVENT_MAX_BYTES, Event, Parser, SseError};
@@ -26,11 +25,11 @@ use std::sync::Arc;
 const ASKED_MAX: usize = 8;
 /// The deepest nesting of a message, including the object itself.
 const MESSAGE_DEPTH_MAX: usize = 16;
-/// The largest page of the list to read, bytes: 1,000 revocations, or those of one log entry.
+/// The maximum size of a list page, which contains 1,000 revocations or those of one log entry.
 pub const LIST_BODY_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// A message cannot be used. Earlier messages still count. The caller must begin the stream or the
-/// list again, preferably at another node.
+/// An unusable message. Earlier messages remain valid. The caller must restart the stream or the
+/// list, preferably on a different node.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FeedError {
@@ -59,7 +58,7 @@ pub enum FeedError {
     /// The id of an event is not a position.
     #[error("the id of an event is not a position")]
     Position,
-    /// A response does not echo an open nonce, so it may come from a cache and be old.
+    /// A response does not echo a pending nonce, so it may be an outdated response from a cache.
     #[error("a response does not repeat the nonce of a request, so it may come from a cache")]
     NotAsked,
     /// A stream does not begin with `hello`, or has a second one.
@@ -68,8 +67,8 @@ pub enum FeedError {
     /// Messages that belong together come from two clusters.
     #[error("the messages come from two clusters")]
     TwoClusters,
-    /// The list does not reach to where the stream continued: the node that sent the list is
-    /// behind.
+    /// The list ends before the position where the stream resumed, because the node that sent the
+    /// list is behind.
     #[error("the list of revocations ends at index {listed}, but must reach index {needed}")]
     Behind {
         /// The last log index of the list.
@@ -94,26 +93,26 @@ impl From<SseError> for FeedError {
     }
 }
 
-/// A change that the tracker reports at once.
+/// A change that the tracker reports immediately.
 #[derive(Clone, Copy, Debug)]
 pub enum News<'a> {
     /// Revocations from the stream were stored.
     Revoked {
         /// The index of their log entry.
         index: u64,
-        /// The age of the entry by our wall clock, milliseconds.
+        /// The age of the entry by our wall clock, in milliseconds.
         lag_ms: u64,
         /// The revocations.
         revocations: &'a [Revocation],
     },
-    /// Revocations from the list. Also revocations for which there was no room: the list will
-    /// contain them again.
+    /// Revocations from the list, or revocations that did not fit in the memory and that the list
+    /// will deliver again.
     Listed(&'a [Revocation]),
     /// The list is complete. A revocation from the gap that is not in it will never arrive.
     Whole,
     /// The stream has a gap.
     Resync,
-    /// The messages come from another cluster than before, and the core has deleted everything.
+    /// The messages now come from a different cluster, and the core has discarded its state.
     AnotherCluster,
     /// The memory is full.
     Full,
@@ -125,13 +124,13 @@ pub enum AckDue {
     /// No acknowledgement is needed.
     #[default]
     No,
-    /// Acknowledge within some seconds, at a random moment: no caller waits for it.
+    /// Acknowledge after a random delay of a few seconds, because no caller is waiting.
     Lazily,
-    /// Acknowledge at once: a confirmation waits for it.
+    /// Acknowledge immediately, because a confirmed revocation is waiting.
     Now,
 }
 
-/// What the caller must do after some bytes of the stream.
+/// The actions that the caller must take after processing a chunk of the stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Due {
     /// How many events the bytes completed. Only an event is a sign of life.
@@ -152,11 +151,11 @@ pub struct Due {
 /// The content of an acknowledgement, besides the nonce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledgement {
-    /// Our id on this stream.
+    /// This verifier's subscriber ID on the stream.
     pub subscriber: Arc<str>,
-    /// Everything up to this log index is in force here.
+    /// The log index up to which every revocation has been applied.
     pub index: u64,
-    /// For how long it has been in force, milliseconds.
+    /// How long ago that index was applied, in milliseconds.
     pub held_ms: u64,
 }
 
@@ -216,13 +215,13 @@ struct OpenStream {
 
 #[doc(hidden)]
 impl Tracker {
-    /// A tracker that has received nothing, so that the list must be fetched.
+    /// Creates a tracker with no state. The caller must fetch the list first.
     #[must_use]
     pub fn new(core: Arc<Core>) -> Self {
         Self::telling(core, |_| {})
     }
 
-    /// Like [`new`](Self::new), with a function that gets the news at once.
+    /// Like [`new`](Self::new), but with a callback that is notified of each change immediately.
     #[must_use]
     pub fn telling(core: Arc<Core>, tell: impl FnMut(News<'_>) + Send + 'static) -> Self {
         let heard = Heard {
@@ -243,8 +242,8 @@ impl Tracker {
         }
     }
 
-    /// Call this when a request with this nonce leaves. The nonce must be random, and used for this
-    /// request only.
+    /// Call this when sending a request with this nonce. The nonce must be random and used for only
+    /// one request.
     pub fn asked(&mut self, nonce: &str) {
         let asked = &mut self.heard.asked;
         if asked.len() >= ASKED_MAX {
@@ -253,8 +252,8 @@ impl Tracker {
         asked.push((nonce.to_owned(), self.heard.core.reading()));
     }
 
-    /// Processes a page of the list. Request the first page without a cursor, and each further page
-    /// with the cursor of the previous one. After an error, begin with the first page again.
+    /// Processes a page of the list. Request the first page without a cursor, and each later page
+    /// with the cursor from the previous one. After an error, restart from the first page.
     ///
     /// # Errors
     /// See [`FeedError`].
@@ -283,7 +282,7 @@ impl Tracker {
         }
     }
 
-    /// Processes bytes of the stream, which may be cut anywhere.
+    /// Processes bytes of the stream, which can be split at any point.
     ///
     /// # Errors
     /// See [`FeedError`]. The caller must close the stream.
@@ -305,8 +304,8 @@ impl Tracker {
         self.heard.owed.is_some()
     }
 
-    /// Whether the list must be fetched because there was no room. It may help to wait a little
-    /// first.
+    /// Whether the list must be fetched because the memory was full. A short delay may free
+    /// capacity.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.heard.full
@@ -318,9 +317,9 @@ impl Tracker {
         self.heard.ack_due()
     }
 
-    /// Begins an acknowledgement. It covers the log index that a node waits for, or else the last
-    /// log index in any message. `None` while another acknowledgement is in progress, or while none
-    /// may be given.
+    /// Starts an acknowledgement of the log index that a node is waiting for, or otherwise of the
+    /// latest index in any message. Returns `None` while another acknowledgement is in progress or
+    /// none is allowed.
     pub fn acknowledge(&mut self) -> Option<Acknowledgement> {
         let (due, now) = (self.heard.ack_due(), self.heard.core.reading());
         let stream = self
@@ -346,7 +345,7 @@ impl Tracker {
     /// acknowledged log index.
     ///
     /// # Errors
-    /// See [`FeedError`]. The acknowledgement counts as not given.
+    /// See [`FeedError`]. The acknowledgement is treated as not sent.
     pub fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
         self.heard.acknowledged(body)
     }
@@ -381,13 +380,13 @@ impl Tracker {
         self.heard.owed.get_or_insert(0);
     }
 
-    /// Our id on the open stream, once `hello` has arrived.
+    /// This verifier's subscriber ID on the open stream, once `hello` has arrived.
     #[must_use]
     pub fn subscriber(&self) -> Option<&Arc<str>> {
         self.heard.stream.as_ref().map(|stream| &stream.subscriber)
     }
 
-    /// The heartbeat interval that the node promises, milliseconds, once `hello` has arrived.
+    /// The heartbeat interval that the node promises, in milliseconds, once `hello` has arrived.
     #[must_use]
     pub fn heartbeat_ms(&self) -> Option<u64> {
         self.heard.stream.as_ref().map(|stream| stream.heartbeat_ms)
@@ -399,8 +398,8 @@ impl Tracker {
         self.heard.stream.as_ref()?.renewed
     }
 
-    /// The age of the newest anchor of the open stream's node, microseconds. `None` if there is no
-    /// valid anchor.
+    /// The age of the newest anchor of the open stream's node, in microseconds. `None` if there is
+    /// no valid anchor.
     #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
         let (now, asked) = (
@@ -697,8 +696,8 @@ impl Heard {
             .position(|(asked, _)| Some(asked.as_str()) == nonce)?;
         let (_, asked) = self.asked.remove(place);
         if asked.jumps != self.core.reading().jumps {
-            // The request left before a jump of the wall clock, so this is no anchor. It must not
-            // replace the anchors from after the jump.
+            // The request was sent before a wall clock jump, so its response is not an anchor and
+            // must not replace the anchors from after the jump.
             return None;
         }
         self.anchors.note(asked, pulse.boot(), pulse.t_ms());

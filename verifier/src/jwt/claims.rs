@@ -8,37 +8,36 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-/// The largest integer that every JSON parser reads alike (RFC 8259 section 6).
+/// The largest integer that all JSON parsers represent exactly (RFC 8259 section 6).
 pub const INTEGER_MAX: u64 = 1 << 53;
 
-/// The claims of a JWT that met every expectation.
+/// The claims of a JWT that passed every check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Claims {
     /// `sid`, the session.
     pub session_id: SessionId,
     /// `sub`, the user.
     pub user_id: Text,
-    /// `rev`, the log index of the session's start entry. Revocations of many sessions compare with
-    /// it.
+    /// `rev`, the index of the log entry that created the session. Cutoffs are compared with it.
     pub rev: u64,
-    /// The key that signed it.
+    /// The ID of the key that signed the JWT.
     pub kid: Text,
-    /// `iat`, seconds since the epoch.
+    /// `iat`, in seconds since the epoch.
     pub issued_at: u64,
-    /// `nbf`, seconds since the epoch. A cluster never writes it.
+    /// `nbf`, in seconds since the epoch. Curfew never sets this claim.
     pub not_before: Option<u64>,
-    /// `exp`, seconds since the epoch.
+    /// `exp`, in seconds since the epoch.
     pub expires_at: u64,
-    /// `jti`, its own id.
+    /// `jti`, the ID of this JWT.
     pub jwt_id: Text,
     /// `aud`, the services that the JWT is for; not empty.
     pub audience: Audience,
-    /// Every claim as it stands in the JWT, including those of the session itself.
+    /// All claims in the JWT, including the session's custom claims.
     pub all: AllClaims,
 }
 
 impl Claims {
-    /// A claim by its name, as it stands in the JWT.
+    /// Returns a claim by name, exactly as it appears in the JWT.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.all.get(name)
@@ -52,9 +51,9 @@ pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
     index.filter(|index| *index <= INTEGER_MAX).unwrap_or(0)
 }
 
-/// Every claim of a JWT, used like a map. Their text was checked strictly before. The map is built
-/// when it is first used, once for all clones of a [`Verified`](crate::Verified), because most
-/// services need only the claims that [`Claims`] names.
+/// All claims of a JWT, accessible as a map. The JSON has already been validated. Because most
+/// services need only the fields of [`Claims`], the map is built on first use and shared by all
+/// clones of a [`Verified`](crate::Verified).
 #[derive(Clone, Default)]
 pub struct AllClaims {
     /// The payload, which is a JSON object, followed by the JWT if it is to be kept.

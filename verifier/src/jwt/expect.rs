@@ -1,6 +1,7 @@
 //! Checks the claims of a JWT.
 //!
-//! A claim of the wrong type is refused, never treated as missing. This module checks no signature.
+//! A claim of the wrong type is rejected, never treated as missing. This module does not check
+//! signatures.
 
 use super::claims::{AllClaims, CLAIMS_DEPTH_MAX, INTEGER_MAX};
 use super::read::{Claim, Raw};
@@ -12,13 +13,13 @@ use std::borrow::Cow;
 pub struct Expect<'a> {
     /// The required `iss`, exactly.
     pub issuer: &'a str,
-    /// A required member of `aud`, exactly. `None` accepts any audience.
+    /// A value that `aud` must contain exactly. `None` accepts any audience.
     pub audience: Option<&'a str>,
-    /// Tolerance for `exp`, `iat` and `nbf`, seconds.
+    /// The clock skew tolerated for `exp`, `iat`, and `nbf`, in seconds.
     pub leeway_seconds: u64,
-    /// The current time, milliseconds since the epoch.
+    /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
-    /// The longest lifetime that any JWT of this cluster had, seconds.
+    /// The longest lifetime that any JWT of this cluster had, in seconds.
     pub max_ttl_seconds: u64,
     /// Accepts an expired JWT, so that it can be exchanged for a new one. See
     /// [`has_expired`](Expect::has_expired). All other checks stay the same.
@@ -117,8 +118,8 @@ impl Expect<'_> {
         }
     }
 
-    /// Whether `exp` has passed, including the leeway (RFC 7519 section 4.1.4: refused on or
-    /// after).
+    /// Whether `exp` has passed, allowing for the leeway. As RFC 7519 section 4.1.4 requires, a JWT
+    /// is rejected on or after that time.
     #[must_use]
     pub fn has_expired(&self, claims: &Claims) -> bool {
         self.now_ms
@@ -133,7 +134,7 @@ impl Expect<'_> {
     }
 }
 
-/// Reads a claim that must be text and not empty.
+/// Reads a claim that must be a non-empty string.
 fn text<'a>(claim: &'a Claim<'_>, name: &'static str) -> Result<&'a str, JwtError> {
     match claim {
         Claim::Text(text) if !text.is_empty() => Ok(text),
@@ -149,7 +150,7 @@ fn integer(claim: &Claim<'_>, name: &'static str) -> Result<u64, JwtError> {
     }
 }
 
-/// Reads `aud`: text, or an array of texts that is not empty.
+/// Reads `aud`, which must be a string or a non-empty array of strings.
 fn audience<'a, 'p>(claim: &'a Claim<'p>) -> Result<&'a [Cow<'p, str>], JwtError> {
     let names = match claim {
         Claim::Text(name) => std::slice::from_ref(name),

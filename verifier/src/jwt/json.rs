@@ -1,7 +1,8 @@
-//! A strict JSON parser: one object, no name twice however it is escaped, and bounded depth.
+//! A strict JSON parser. It requires a single object, limits the nesting depth, and rejects
+//! duplicate names regardless of how they are escaped.
 //!
-//! If two parsers read a document differently, an attacker can use that. So an ambiguous document
-//! is refused (RFC 7515 section 4, RFC 8725 section 2.4).
+//! Attackers can exploit a document that two parsers interpret differently, so ambiguous documents
+//! are rejected (RFC 7515 section 4, RFC 8725 section 2.4).
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};

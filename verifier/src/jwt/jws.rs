@@ -1,8 +1,8 @@
-//! Parses one compact JWS by strict rules: its form and its header.
-//! [`VerifyingKey`](super::VerifyingKey) checks the algorithm and the signature.
+//! Strictly parses the structure and header of a compact JWS. [`VerifyingKey`](super::VerifyingKey)
+//! checks the algorithm and the signature.
 //!
-//! This layer is the same for every algorithm, so that public test vectors run through the code
-//! that ships. It does not know the claims, the keys of a cluster, or the time.
+//! This layer is the same for every algorithm, so public test vectors exercise the production code.
+//! It does not depend on the claims, the cluster's keys, or the time.
 
 use super::error::{JWT_MAX_BYTES, JwsError};
 use super::{JwtError, Text, json};
@@ -13,14 +13,14 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
-/// The longest `kid`, bytes.
+/// The maximum length of a `kid`.
 pub const KID_MAX_BYTES: usize = 64;
 /// The `kid` of a JWS that names no key.
 static NO_KID: LazyLock<Text> = LazyLock::new(|| Text::from(""));
 /// The deepest nesting of a header.
 const HEADER_DEPTH_MAX: usize = 4;
-/// Header members that would change what the signature covers, where the key comes from, or what
-/// the payload is. A token with any of them is refused.
+/// Header fields that would change what the signature covers, where the key comes from, or what the
+/// payload is. A token that contains any of them is rejected.
 const FORBIDDEN: &[&str] = &[
     "crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c",
 ];
@@ -30,11 +30,11 @@ const FORBIDDEN: &[&str] = &[
 pub struct Header {
     /// The header as received, in base64url.
     text: String,
-    /// The member `alg`.
+    /// The `alg` field.
     alg: String,
-    /// The member `kid`.
+    /// The `kid` field.
     kid: Option<Text>,
-    /// The member `typ`.
+    /// The `typ` field.
     typ: Option<String>,
 }
 
@@ -61,8 +61,8 @@ impl Header {
     }
 }
 
-/// The parts of a compact JWS. Nothing in it is proven before
-/// [`VerifyingKey::check`](super::VerifyingKey::check).
+/// The parts of a compact JWS. None of them can be trusted until
+/// [`VerifyingKey::check`](super::VerifyingKey::check) succeeds.
 pub struct Jws<'a> {
     header: Cow<'a, Header>,
     /// What the signature covers: header, dot and payload, as received.
@@ -177,7 +177,7 @@ impl<'a> Jws<'a> {
         self.header.kid.as_ref().unwrap_or(&NO_KID)
     }
 
-    /// The member `alg` of the header.
+    /// The header's `alg` field.
     #[must_use]
     pub fn alg(&self) -> &str {
         &self.header.alg
@@ -233,7 +233,7 @@ fn is_access_token(typ: &str) -> bool {
         .any(|known| typ.eq_ignore_ascii_case(known))
 }
 
-/// Whether a `kid` has the allowed form. Check this before any look-up (RFC 8725 section 3.10).
+/// Whether a `kid` has the allowed form. Check this before any lookup (RFC 8725 section 3.10).
 pub(crate) fn is_kid(kid: &str) -> bool {
     (1..=KID_MAX_BYTES).contains(&kid.len()) && is_base64url(kid)
 }

@@ -1,10 +1,11 @@
-//! Checks one JWT by the strict rules of RFC 7515, 7519, 8725 and 9068. The nodes and every service
-//! use this same code.
+//! Validates a JWT strictly according to RFC 7515, 7519, 8725, and 9068. Nodes and verifiers share
+//! this code.
 //!
-//! Only this module and `keys` use `jsonwebtoken`. The caller passes in the keys, the time and the
-//! expectations: this module reads no clock and no network, and does not know whether a session is
-//! active. Its rules are in verifier/docs/feed-protocol.md. They are stricter than those of that library,
-//! which accepts an unknown `crit`, any `typ`, an array as `iss` and more.
+//! Only this module and `keys` use `jsonwebtoken`. The caller supplies the keys, the time, and the
+//! expected claims: this module does not read a clock, use the network, or know whether a session
+//! is active. Its rules are documented in verifier/docs/feed-protocol.md. They are stricter than
+//! those of `jsonwebtoken`, which accepts an unknown `crit`, any `typ`, and an array as `iss`,
+//! among other things.
 
 mod claims;
 mod error;

@@ -1,8 +1,8 @@
-//! Parses a payload strictly in one pass, and returns only the claims that the checks need.
+//! Strictly parses a payload in one pass, and returns only the claims needed for validation.
 //!
-//! The rules are those of [`json::object`]: one object, no name twice however it is escaped, and
-//! bounded depth. This parser builds no values, so a new JWT costs little more than the check of
-//! its signature.
+//! The rules are the same as for [`json::object`]: a single object, limited depth, and no duplicate
+//! names regardless of escaping. This parser builds no values, so an uncached JWT costs little more
+//! than its signature check.
 
 use super::json::{self, Fault, JsonError};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -15,11 +15,11 @@ pub(super) enum Claim<'a> {
     /// The claim is missing.
     #[default]
     Absent,
-    /// Text.
+    /// A string.
     Text(Cow<'a, str>),
     /// An integer from zero, without a fraction or an exponent.
     Integer(u64),
-    /// An array of texts.
+    /// An array of strings.
     Texts(Vec<Cow<'a, str>>),
     /// Anything else.
     Other,

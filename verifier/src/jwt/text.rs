@@ -1,12 +1,12 @@
-//! Shared text: the claims of a JWT are pieces of one text, not copies.
+//! Shared strings, which let a JWT's claims refer to slices of one buffer instead of copying them.
 
 use serde::{Serialize, Serializer};
 use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Text that is used like a `&str`. Clones share it. A piece keeps the whole text in memory, so
-/// copy a claim that you keep for long.
+/// A string that is used like a `&str` and shared by its clones. It keeps the entire underlying
+/// buffer in memory, so copy a claim if you store it for a long time.
 #[derive(Clone)]
 pub struct Text {
     whole: Arc<str>,
@@ -123,7 +123,7 @@ impl Serialize for Text {
     }
 }
 
-/// The texts of `aud`, used like a slice. There is nearly always one.
+/// The values of `aud`, used like a slice. There is almost always exactly one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Audience(Names);
 

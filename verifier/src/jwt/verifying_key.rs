@@ -1,10 +1,11 @@
-//! A public key with its only algorithm.
+//! A public key that is bound to one algorithm.
 //!
-//! `jsonwebtoken` checks the signatures, except those of RSA keys: it parses the key again for every
-//! signature, which costs too much for these. docs/contribute/decisions.md has the figures.
+//! `jsonwebtoken` checks all signatures except RSA ones, because it parses the key again for every
+//! signature, which is too slow for RSA. See docs/contribute/decisions.md for measurements.
 //!
-//! The provider is always named. The default provider of the process belongs to the service: a
-//! single use would fix it, and it panics if the service has enabled a second one.
+//! The crypto provider is always specified explicitly. The process's default provider belongs to
+//! the service: using it once would lock in the choice, and it panics if the service has enabled a
+//! second provider.
 
 use super::{Jws, JwsError};
 use aws_lc_rs::signature::{
@@ -20,11 +21,11 @@ use jsonwebtoken::jwk::{
 use jsonwebtoken::{Algorithm, DecodingKey};
 use std::fmt;
 
-/// The longest signature of any key, bytes: that of an RSA key of 8192 bits.
+/// The longest signature of any key, in bytes: that of an RSA key of 8192 bits.
 const SIGNATURE_MAX_BYTES: usize = 1024;
-/// The length of the modulus of the smallest accepted RSA key, bytes: 2048 bits.
+/// The length of the modulus of the smallest accepted RSA key, in bytes: 2048 bits.
 const MODULUS_MIN_BYTES: usize = 256;
-/// The longest exponent of an RSA key, bytes. Libraries differ in how much more they take.
+/// The longest exponent of an RSA key, in bytes. Libraries differ in how much more they take.
 const EXPONENT_MAX_BYTES: usize = 4;
 
 /// Why a JWK cannot verify signatures here.
@@ -41,7 +42,7 @@ pub enum JwkError {
     Parameters,
 }
 
-/// A public key with its only algorithm.
+/// A public key that is bound to one algorithm.
 pub struct VerifyingKey {
     alg: Algorithm,
     key: PublicKey,
@@ -91,8 +92,8 @@ impl VerifyingKey {
         self.check_signature(jws.message.as_bytes(), jws.signature)
     }
 
-    /// Checks that `jws` names exactly the algorithm of this key. The key decides, and the token
-    /// can only agree (RFC 8725 section 3.1).
+    /// Checks that `jws` specifies exactly this key's algorithm. The key determines the algorithm,
+    /// never the token (RFC 8725 section 3.1).
     ///
     /// # Errors
     /// [`JwsError::Alg`].

@@ -1,14 +1,14 @@
-//! The revocations that a verifier knows, each for as long as a JWT that it ends may live.
+//! Stores each revocation for as long as a JWT that it covers can be valid.
 //!
-//! The memory is bounded. At [`REVOCATIONS_MAX`] it stores nothing more, and the caller must stop
-//! renewing freshness. So no revocation that may still be needed is deleted, and an incomplete
-//! memory accepts no JWT. A revocation of many sessions is stored as an upper limit for `rev`, not
-//! as a list of sessions.
+//! The memory is bounded. At [`REVOCATIONS_MAX`], it accepts no more entries and the caller must
+//! stop renewing the lease. As a result, a revocation that may still be needed is never deleted,
+//! and a verifier with incomplete state accepts no JWTs. A bulk revocation is stored as a cutoff on
+//! `rev` rather than as a list of sessions.
 //!
-//! Besides a fixed 10 KiB, a revoked session takes 20 bytes and one control byte, in a hash table
-//! that is between 7/16 and 7/8 full: 24 to 48 bytes. The cutoffs of a user take 29 to 58 bytes
-//! together, however many there were, and 43 to 85 more if the newest one excepts a session. A test
-//! measures what the allocator gave.
+//! In addition to a fixed 10 KiB, each revoked session takes 20 bytes plus one control byte in a
+//! hash table that is between 7/16 and 7/8 full, for a total of 24 to 48 bytes. All of a user's
+//! cutoffs together take 29 to 58 bytes, plus 43 to 85 bytes if the newest one exempts a session. A
+//! test measures the actual allocations.
 
 mod kids;
 mod room;
@@ -30,13 +30,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use users::{UserHash, Users};
 
-/// How many revocations the memory can store. That is more than the 2,000,000 that a node keeps,
-/// because a verifier keeps each a little longer.
+/// The maximum number of stored revocations. It exceeds a node's limit of 2,000,000 because a
+/// verifier retains each revocation slightly longer.
 pub const REVOCATIONS_MAX: usize = 3_000_000;
-/// Nodes ask to keep each revocation for this much longer than its JWTs can live, microseconds. So
-/// when a revocation is deleted, its JWTs have been expired for at least this long.
+/// Nodes ask to keep each revocation for this much longer than its JWTs can live, in microseconds.
+/// So when a revocation is deleted, its JWTs have been expired for at least this long.
 const KEPT_LONGER_US: u64 = 10_000_000;
-/// The memory is swept in this many parts.
+/// The number of shards, which are swept one at a time.
 pub(crate) const SWEEPS: usize = shards::SHARDS;
 
 /// A revocation from the feed.
@@ -105,7 +105,7 @@ pub enum Ending {
     Key,
 }
 
-/// The stored revocations. All methods take `&self`. Changes are made one after the other.
+/// The stored revocations. All methods take `&self`, and updates are serialized.
 pub struct Memory {
     sessions: Sessions<Until>,
     users: Users,
@@ -117,15 +117,15 @@ pub struct Memory {
     news: AtomicU64,
     /// How often the memory was cleared. Raised before the entries are deleted.
     clears: AtomicU64,
-    /// The latest boot clock reading at which expired entries were deleted, microseconds. Raised
+    /// The latest boot clock reading at which expired entries were deleted, in microseconds. Raised
     /// before they are deleted.
     swept_us: AtomicU64,
-    /// Locked while entries are stored or deleted; look-ups do not take this lock. Contains the
-    /// `kid` of each key in the current key set.
+    /// Held while entries are stored or deleted, but not during lookups. Contains the `kid` of each
+    /// key in the current key set.
     writing: Mutex<Vec<String>>,
 }
 
-/// What a look-up has found.
+/// The result of a lookup that matched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Found {
     /// The JWT has ended.
@@ -134,8 +134,8 @@ pub(crate) enum Found {
     Change,
 }
 
-/// The value of `Memory::news` at the last look-up that found no revocation for a JWT. 0 before the
-/// first one.
+/// The value of `Memory::news` at the last lookup that found no revocation for a JWT, or 0 before
+/// the first lookup.
 #[derive(Default)]
 pub(crate) struct Alive(AtomicU64);
 
@@ -175,8 +175,8 @@ impl Memory {
         }
     }
 
-    /// Stores a revocation that was received at `now`. Every look-up that begins after this returns
-    /// sees it.
+    /// Stores a revocation that was received at `now`. It is visible to every lookup that starts
+    /// after this method returns.
     ///
     /// # Errors
     /// [`Full`]; the revocations that are already stored remain.
@@ -218,8 +218,8 @@ impl Memory {
         Ok(())
     }
 
-    /// Whether a JWT is from before a change of its session that applies at once. `false` does not
-    /// mean that the JWT is good.
+    /// Whether a JWT predates a session change that applies immediately. `false` does not mean that
+    /// the JWT is valid.
     #[must_use]
     pub fn has_changed(&self, claims: &Claims) -> bool {
         self.changes
@@ -227,7 +227,8 @@ impl Memory {
             .is_some_and(|last| crate::jwt::last_change(&claims.all) < last.index)
     }
 
-    /// What ended a JWT, if anything did. The proof of freshness must be older than this call.
+    /// Returns the revocation that covers a JWT, if any. The proof of freshness must predate this
+    /// call.
     #[must_use]
     pub fn ends(&self, _before: &Fresh, claims: &Claims) -> Option<Ending> {
         // A withdrawn key comes first: nothing that it signed can be trusted, not even the session
@@ -239,17 +240,17 @@ impl Memory {
         }
     }
 
-    /// Why a JWT is refused, if it is: by [`ends`](Self::ends) and
-    /// [`has_changed`](Self::has_changed). This is for a JWT that is looked up repeatedly. If
-    /// nothing was stored since the last look-up, the answer is the same.
+    /// Combines [`ends`](Self::ends) and [`has_changed`](Self::has_changed) for a JWT that is
+    /// looked up repeatedly. If nothing was stored since the last lookup, the result cannot have
+    /// changed.
     pub(crate) fn refuses_again(
         &self,
         before: &Fresh,
         claims: &Claims,
         alive: &Alive,
     ) -> Option<Found> {
-        // Read `news` before the look-up. So the next look-up also searches for what is stored
-        // during this one.
+        // Read `news` before the lookup, so that the next lookup also covers anything that is
+        // stored during this one.
         let news = self.news.load(Ordering::Acquire);
         if alive.0.load(Ordering::Relaxed) == news {
             return None;
@@ -267,9 +268,9 @@ impl Memory {
         self.kids.contains(kid)
     }
 
-    /// What is known to have ended a JWT. A revoked session is reported before a withdrawn key.
-    /// `None` does not mean that the JWT is good, because this method requires no proof of
-    /// freshness. Use it to report an ending, never to accept a JWT.
+    /// Returns any known revocation that covers a JWT. A revoked session takes precedence over a
+    /// withdrawn key. Because this method requires no proof of freshness, `None` does not mean that
+    /// the JWT is valid. Use it to report a revocation, never to accept a JWT.
     #[must_use]
     pub fn knows(&self, claims: &Claims) -> Option<Ending> {
         self.session_ending(claims)
@@ -288,40 +289,40 @@ impl Memory {
             .then_some(Ending::User)
     }
 
-    /// How often the memory was cleared. Read this before the lease that a look-up relies on, for
-    /// [`has_kept`](Self::has_kept).
+    /// Returns the number of times the memory was cleared, for [`has_kept`](Self::has_kept). Read
+    /// it before reading the lease that a lookup relies on.
     pub(crate) fn clears(&self) -> u64 {
         self.clears.load(Ordering::Acquire)
     }
 
-    /// Whether a look-up that has just found nothing searched a complete memory. A thread may be
-    /// suspended between the proof of freshness and the look-up. If the memory was swept long after
-    /// the proof, or cleared, then a revocation may have been missing.
+    /// Whether a lookup that just found nothing searched a complete memory. A thread may be
+    /// suspended between the proof of freshness and the lookup, so a revocation may be missing if
+    /// the memory was cleared, or was swept long after the proof.
     pub(crate) fn has_kept(&self, before: &Fresh, clears: u64) -> bool {
-        // The look-up must read its data before the two loads below.
+        // The lookup must read its data before the two loads below.
         fence(Ordering::SeqCst);
         let swept_us = self.swept_us.load(Ordering::Relaxed);
         self.clears.load(Ordering::Relaxed) == clears
             && swept_us <= before.at().boot_us.saturating_add(KEPT_LONGER_US)
     }
 
-    /// Sets the `kid` of each key in the current key set. A withdrawn key is remembered for as long
-    /// as the key set contains it, however short-lived its JWTs were: a thief of the key can sign
-    /// JWTs with any expiry.
+    /// Sets the `kid` of each key in the current key set. A withdrawn key is retained for as long
+    /// as the set contains it, regardless of JWT lifetimes, because an attacker who has the key can
+    /// sign JWTs with any expiration time.
     pub(crate) fn published(&self, kids: Vec<String>) {
         *self.writing() = kids;
     }
 
-    /// Deletes the revocations that ended `beyond_us` ago or earlier. The verifier keeps each for
-    /// its own leeway and for `max_staleness` longer than the revocation says.
+    /// Deletes revocations that expired at least `beyond_us` ago. The verifier retains each one
+    /// beyond its stated expiration for the leeway plus `max_staleness`.
     pub fn sweep(&self, now: Reading, beyond_us: u64) {
         for shard in 0..shards::SHARDS {
             self.sweep_part(shard, now, beyond_us);
         }
     }
 
-    /// Like [`sweep`](Self::sweep) for one part, so that no thread waits long. To sweep all parts,
-    /// call it once for each part.
+    /// Like [`sweep`](Self::sweep), but for a single shard, so that no thread is blocked for long.
+    /// Call it once per shard for a full sweep.
     pub(crate) fn sweep_part(&self, part: usize, now: Reading, beyond_us: u64) {
         let published = self.writing();
         let part = part % shards::SHARDS;

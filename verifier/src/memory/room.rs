@@ -1,9 +1,9 @@
-//! How many revocations the memory may hold, and for how long.
+//! Limits on how many revocations the memory holds, and for how long.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// There is no room for another revocation. The caller must not renew freshness until the memory
-/// has stored the whole list.
+/// The revocation memory is full. The caller must not renew the lease until the entire list has
+/// been stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the memory for revocations is full")]
 pub struct Full;

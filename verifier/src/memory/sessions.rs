@@ -1,4 +1,4 @@
-//! The sessions that were revoked one by one, and those that have changed.
+//! Sessions that were individually revoked or changed.
 
 use super::shards::{Shards, Spread};
 use super::{Full, Room, Until};
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Something about each of some sessions, and when the entry ends.
+/// A value and an expiration time for each tracked session.
 pub(super) struct Sessions<V> {
     shards: Shards<HashMap<RandomPart, V, Spread>>,
     count: AtomicUsize,
@@ -17,7 +17,7 @@ pub(super) struct Sessions<V> {
 pub(super) trait Entry: Copy {
     /// When the entry ends.
     fn until(self) -> Until;
-    /// What holds if the session is told again.
+    /// Merges this entry with a later one for the same session.
     fn and(self, later: Self) -> Self;
 }
 
@@ -86,7 +86,7 @@ impl<V: Entry> Sessions<V> {
             return Ok(());
         }
         room.take()?;
-        // Raise the count before the insertion, so that a look-up that reads 0 may skip the table.
+        // Increment the count before inserting, so that a lookup that reads 0 can skip the table.
         self.count.fetch_add(1, Ordering::Release);
         part.insert(RandomPart(id.0), entry);
         Ok(())

@@ -1,12 +1,12 @@
-//! A table in parts, each with its own lock, so that a look-up rarely waits for a change.
+//! A sharded table with one lock per shard, so that lookups rarely wait for updates.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// How many parts there are.
+/// The number of shards.
 pub(super) const SHARDS: usize = 64;
 
-/// The parts.
+/// The shards.
 pub(super) struct Shards<T>(Box<[RwLock<T>]>);
 
 impl<T: Default> Default for Shards<T> {
@@ -16,21 +16,21 @@ impl<T: Default> Default for Shards<T> {
 }
 
 impl<T> Shards<T> {
-    /// Locks the part of a key with this byte, for reading.
+    /// Read-locks the shard that this byte of a key selects.
     pub(super) fn read(&self, byte: u8) -> RwLockReadGuard<'_, T> {
         self.0[usize::from(byte) % SHARDS]
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the part of a key with this byte, for changes.
+    /// Write-locks the shard that this byte of a key selects.
     pub(super) fn write(&self, byte: u8) -> RwLockWriteGuard<'_, T> {
         self.0[usize::from(byte) % SHARDS]
             .write()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks all parts, one after the other.
+    /// Write-locks each shard in turn.
     pub(super) fn each(&self) -> impl Iterator<Item = RwLockWriteGuard<'_, T>> {
         self.0
             .iter()

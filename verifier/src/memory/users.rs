@@ -1,9 +1,9 @@
-//! The cutoffs of users. A cutoff revokes the sessions of a user that began before a log index.
+//! Per-user cutoffs. A cutoff revokes the sessions of a user that were created before a log index.
 //!
-//! Three values are enough for all cutoffs of a user: the highest cutoff, the session that it
-//! excepts, and the floor. The highest cutoff covers every session below it, except the excepted
-//! session. The floor is the highest of the other cutoffs that do not except this session. If the
-//! session began below the floor, it is revoked too.
+//! Three values represent all of a user's cutoffs: the highest cutoff, the session that it exempts,
+//! and the floor. The highest cutoff covers every session below it except the exempt one. The floor
+//! is the highest of the other cutoffs that don't exempt that session. If the exempt session was
+//! created below the floor, it is revoked too.
 
 use super::sessions::forget;
 use super::shards::{Shards, Spread};

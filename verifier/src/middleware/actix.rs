@@ -29,8 +29,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// Passes a request on if its JWT is accepted, with [`Verified`] in its extensions, and answers the
-/// others. A handler takes `Verified` as an argument, or `Option<Verified>` behind
+/// Middleware that forwards requests with an accepted JWT, adding [`Verified`] to their extensions,
+/// and rejects all others. A handler takes `Verified` as an argument, or `Option<Verified>` behind
 /// [`Verify::optional`].
 #[derive(Clone)]
 pub struct Verify(Gate);
@@ -49,16 +49,16 @@ impl Verify {
         self
     }
 
-    /// Sets what happens to requests that another site has sent with the cookie. Without it, they pass,
-    /// and the middleware warns of that once on standard error.
+    /// Sets how to handle cross-site requests that carry the cookie. By default, they are allowed,
+    /// and the middleware prints one warning to standard error.
     #[must_use]
     pub fn cross_site(mut self, rule: CrossSite) -> Self {
         self.0.cross_site = Some(rule);
         self
     }
 
-    /// Passes requests without a JWT on too, without a [`Verified`]. A request with a refused JWT
-    /// is still refused.
+    /// Also forwards requests that have no JWT, without a [`Verified`]. Requests with an invalid or
+    /// revoked JWT are still rejected.
     #[must_use]
     pub fn optional(mut self) -> Self {
         self.0.optional = true;

@@ -1,4 +1,4 @@
-//! The response to a refused request, for any framework.
+//! Framework-independent responses to rejected requests.
 
 use super::Malformed;
 use super::credential::SESSION_TOKEN_PREFIX;
@@ -7,11 +7,11 @@ use serde::Serialize;
 
 /// The realm of every challenge (RFC 6750, section 3). The nodes use the same one.
 const REALM: &str = "Bearer realm=\"curfew\"";
-/// The longest error code that is repeated from a node, bytes.
+/// The longest error code that is repeated from a node, in bytes.
 const CODE_MAX_BYTES: usize = 64;
 
-/// The response to a refused request: a problem document (RFC 9457) like those of the nodes, with
-/// its status and headers. It contains nothing of the token.
+/// The response to a rejected request: a status, headers, and a problem document (RFC 9457) in the
+/// same format that nodes use. It contains no part of the token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {
     status: u16,
@@ -35,8 +35,8 @@ struct Document<'a> {
 }
 
 impl Answer {
-    /// The request has no token. The challenge names no error, because the client has not tried any
-    /// credentials (RFC 6750, section 3.1).
+    /// The response to a request without a token. The challenge has no error code because the
+    /// client sent no credentials (RFC 6750, section 3.1).
     #[must_use]
     pub fn missing() -> Self {
         Self::unauthorized(
@@ -47,13 +47,13 @@ impl Answer {
         )
     }
 
-    /// It is not clear which token the request means.
+    /// The response to a request whose token is malformed or ambiguous.
     #[must_use]
     pub fn malformed(why: Malformed) -> Self {
         Self::ambiguous(&why.to_string())
     }
 
-    /// The request has valid tokens of two users.
+    /// The response to a request that contains valid tokens for two different users.
     #[must_use]
     pub fn two_users() -> Self {
         Self::ambiguous(
@@ -61,7 +61,7 @@ impl Answer {
         )
     }
 
-    /// A page of another site has made a browser send the request with its cookie.
+    /// The response to a cross-site request that carries the cookie.
     #[must_use]
     pub fn cross_site() -> Self {
         let detail = "another site sent this request; if you trust that site, add its origin to CrossSite::refuse_except";
@@ -91,8 +91,8 @@ impl Answer {
         }
     }
 
-    /// The verifier refuses the token, or is stale. A stale verifier answers with 503, never with
-    /// 401: that would log out all users at each change of the leader.
+    /// The response when the verifier rejects the token or is stale. A stale verifier returns 503,
+    /// never 401, because 401 would log out every user at each leader election.
     #[must_use]
     pub fn refused(why: &Refused) -> Self {
         let (title, detail) = words(why);
@@ -117,8 +117,7 @@ impl Answer {
         }
     }
 
-    /// Adds a hint if the client has sent a session token instead of a JWT: the response then says
-    /// where to exchange it.
+    /// If the client sent a session token instead of a JWT, adds a hint on where to exchange it.
     #[must_use]
     pub fn to_token(self, token: &str) -> Self {
         if self.code != "token_invalid" || !token.starts_with(SESSION_TOKEN_PREFIX) {
@@ -127,8 +126,8 @@ impl Answer {
         Self { detail: "this is a session token: exchange it for a JWT with POST /v1/sessions/authenticate on a node".to_owned(), ..self }
     }
 
-    /// The same response for a proxy that asks before it forwards a request: 403 if the verifier is
-    /// stale, else 401. nginx turns every other status into 500.
+    /// Adapts the response for forward-auth: 403 if the verifier is stale, and 401 otherwise. nginx
+    /// converts any other status to 500.
     #[must_use]
     pub fn for_proxy(self) -> Self {
         let status = if self.status == 503 { 403 } else { 401 };

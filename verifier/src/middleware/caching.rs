@@ -1,4 +1,4 @@
-//! Keeps the response for one user away from the others, in shared caches.
+//! Prevents shared caches from serving one user's response to other users.
 
 /// With one of these directives, the service has decided who may store its response.
 const DECIDED: [&str; 4] = ["public", "s-maxage", "private", "no-store"];

@@ -1,9 +1,9 @@
-//! Where a request carries its JWT.
+//! Extracts JWTs from a request's headers and cookies.
 
 use super::credential::is_credential;
 use std::sync::Arc;
 
-/// The longest cookie name, bytes.
+/// The longest cookie name, in bytes.
 const COOKIE_NAME_MAX_BYTES: usize = 256;
 /// The most tokens of one request that are verified.
 const TOKENS_MAX: usize = 8;
@@ -12,19 +12,19 @@ const TOKENS_MAX: usize = 8;
 /// configured, in a cookie.
 ///
 /// Another application on the same domain may use a cookie of the same name, or `Authorization` for
-/// its own purpose. So a cookie counts only if it looks like a session token or a JWT of a Curfew
-/// cluster. Another bearer token counts only if no cookie does.
+/// its own purpose. A cookie is therefore used only if it looks like a Curfew session token or JWT.
+/// A bearer token that doesn't look like one is used only if there is no such cookie.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Carrier {
     cookie: Option<Arc<str>>,
 }
 
-/// The text is not a valid cookie name (RFC 6265, section 4.1.1).
+/// The string is not a valid cookie name (RFC 6265, section 4.1.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a cookie name must have 1 to 256 characters: letters, digits and !#$%&'*+-.^_`|~")]
 pub struct NoCookieName;
 
-/// It is not clear which token a request means. Contains nothing of the request.
+/// The request's token is malformed or ambiguous. The error contains no part of the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Malformed {
     /// There are two `Authorization` headers, which may hold two tokens (RFC 6750, section 2).
@@ -46,11 +46,11 @@ impl Carrier {
         Self::default()
     }
 
-    /// Reads the header, or else the cookie with this name. `__Host-session` is a good name,
-    /// because browsers let no neighbouring host set such a cookie.
+    /// Reads the header, falling back to the cookie with this name. `__Host-session` is a good
+    /// choice because browsers don't let sibling hosts set such a cookie.
     ///
     /// # Errors
-    /// [`NoCookieName`] if the text is not a valid cookie name.
+    /// Returns [`NoCookieName`] if `name` is not a valid cookie name.
     pub fn bearer_or_cookie(name: &str) -> Result<Self, NoCookieName> {
         let is_name =
             (1..=COOKIE_NAME_MAX_BYTES).contains(&name.len()) && name.bytes().all(is_token_byte);

@@ -1,5 +1,4 @@
-//! Which texts look like credentials of a Curfew cluster, and what several of them in one request
-//! mean.
+//! Recognizes Curfew credentials, and resolves requests that contain more than one.
 
 use crate::SessionId;
 use crate::jwt::JWT_MAX_BYTES;
@@ -26,14 +25,14 @@ struct HeaderWithKid {
     _alg: String,
 }
 
-/// Whether a text looks like a session token or a JWT of a Curfew cluster. It may still be forged,
-/// or have ended.
+/// Whether a string looks like a Curfew session token or JWT. It may still be forged, revoked, or
+/// expired.
 pub(super) fn is_credential(text: &str) -> bool {
     text.starts_with(SESSION_TOKEN_PREFIX) || names_session(text).unwrap_or(false)
 }
 
-/// Whether a text is a JWT with the id of a session; `None` if the text is not a JWT. If the claims
-/// cannot be read, the answer is whether the header has a `kid`.
+/// Whether a JWT contains a session ID, or `None` if the string is not a JWT. If the claims are
+/// unreadable, returns whether the header contains a `kid`.
 fn names_session(text: &str) -> Option<bool> {
     let mut parts = text.split('.');
     let (header, payload, signature) = (parts.next()?, parts.next()?, parts.next()?);
@@ -59,16 +58,17 @@ fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
-/// Decides on a request by the verdicts on its tokens, in the order of
-/// [`Carrier::find_all`](super::Carrier::find_all). The first accepted token counts, and refused
-/// ones beside it do no harm. Returns `None` without a verdict.
+/// Combines the verification results for a request's tokens, given in the order of
+/// [`Carrier::find_all`](super::Carrier::find_all). The first accepted token is used, and any
+/// rejected tokens are then ignored. Returns `None` if there are no results.
 ///
-/// `user` names the user of an accepted token. `may_be_valid` is true for an error that is not
-/// about the token, such as that of a stale verifier.
+/// `user` returns the user of an accepted token. `may_be_valid` returns `true` for an error that is
+/// not the token's fault, such as a stale verifier.
 ///
 /// # Errors
-/// `two_users` if tokens of two users are accepted: it is not clear who has sent the request. If no
-/// token is accepted, the first error, or the first one for which `may_be_valid` is true.
+/// Returns `two_users` if tokens for two different users are accepted, because the sender is then
+/// ambiguous. If no token is accepted, returns the first error for which `may_be_valid` is true, or
+/// otherwise the first error.
 pub fn one_user<T, E>(
     verdicts: Vec<Result<T, E>>,
     user: impl Fn(&T) -> &str,

@@ -1,23 +1,24 @@
-//! Which requests a page of another site has made a browser send.
+//! Detects cross-site request forgery (CSRF).
 
 use std::sync::Arc;
 
-/// What a middleware does with requests that may be forged. A browser adds its cookies to the requests
-/// of any page, so a service that takes the JWT from a cookie must choose.
+/// How the middleware handles requests that may be forged. Browsers attach cookies to requests from
+/// any page, so a service that reads the JWT from a cookie must choose a rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CrossSite {
     /// `None`: no request is checked.
     trusted_origins: Option<Arc<[String]>>,
 }
 
-/// The text is not an origin.
+/// The string is not a valid origin.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0:?} is not an origin; use the form https://shop.example.com")]
 pub struct NoOrigin(String);
 
 impl CrossSite {
-    /// A request with the cookie that may change something, or that opens a WebSocket, must come from the
-    /// service's own pages. Others get 403. `Sec-Fetch-Site` decides; without it, `Origin` must be the host.
+    /// Requires that state-changing requests and WebSocket handshakes that carry the cookie come
+    /// from the service's own pages, and returns 403 otherwise. The check uses `Sec-Fetch-Site`. If
+    /// that header is absent, `Origin` must match the host.
     #[must_use]
     pub fn refuse() -> Self {
         Self {
@@ -25,10 +26,10 @@ impl CrossSite {
         }
     }
 
-    /// The same, but the pages of these origins count as the service's own.
+    /// Like [`refuse`](Self::refuse), but also trusts pages from these origins.
     ///
     /// # Errors
-    /// [`NoOrigin`] if a text is not an origin.
+    /// Returns [`NoOrigin`] if a string is not a valid origin.
     pub fn refuse_except(
         origins: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Self, NoOrigin> {
@@ -47,7 +48,7 @@ impl CrossSite {
         })
     }
 
-    /// Checks nothing, for a service that has its own defence, such as a token in each form.
+    /// Disables the check, for a service that has its own CSRF protection, such as form tokens.
     #[must_use]
     pub fn allow() -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! The decision that both middlewares make.
+//! The admission logic shared by the actix-web and tower middleware.
 
 use super::{Answer, Carrier, CrossSite, one_user};
 use crate::{Verified, Verifier};

@@ -1,10 +1,9 @@
-//! HTTP middleware: it passes a request on to the service if its JWT is accepted, and answers the
-//! others.
+//! HTTP middleware that forwards requests with an accepted JWT and rejects all others.
 //!
-//! [`Carrier`] finds the JWTs of a request, [`one_user`] decides on it by their verdicts, and
-//! [`Answer`] is the response to a refused one. All are pure and work with any framework. `actix`
-//! and `tower` (for axum too) are complete middlewares, each behind its own feature. No response
-//! contains anything of a token, and nothing here writes a log line about a request.
+//! [`Carrier`] extracts the JWTs from a request, [`one_user`] combines their verification results,
+//! and [`Answer`] is the response to a rejected request. All three are pure and work with any
+//! framework. `actix` and `tower` (which also covers axum) are complete middleware, each behind its
+//! own feature. Responses never contain any part of a token, and requests are never logged.
 
 #[cfg(feature = "actix-web")]
 pub mod actix;

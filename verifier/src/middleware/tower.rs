@@ -1,4 +1,4 @@
-//! The middleware for [`tower`](https://docs.rs/tower), and so for axum, hyper, and every service
+//! The middleware for [`tower`](https://docs.rs/tower). It works with axum, hyper, and any service
 //! whose response body can be built from a `String`.
 //!
 //! ```no_run
@@ -28,8 +28,8 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Passes a request on if its JWT is accepted, with [`Verified`](crate::Verified) in its
-/// extensions, and answers the others.
+/// A layer that forwards requests with an accepted JWT, adding [`Verified`](crate::Verified) to
+/// their extensions, and rejects all others.
 #[derive(Clone)]
 pub struct VerifyLayer(Gate);
 
@@ -47,16 +47,16 @@ impl VerifyLayer {
         self
     }
 
-    /// Sets what happens to requests that another site has sent with the cookie. Without it, they pass,
-    /// and the middleware warns of that once on standard error.
+    /// Sets how to handle cross-site requests that carry the cookie. By default, they are allowed,
+    /// and the middleware prints one warning to standard error.
     #[must_use]
     pub fn cross_site(mut self, rule: CrossSite) -> Self {
         self.0.cross_site = Some(rule);
         self
     }
 
-    /// Passes requests without a JWT on too, without a [`Verified`](crate::Verified). A request
-    /// with a refused JWT is still refused.
+    /// Also forwards requests that have no JWT, without a [`Verified`](crate::Verified). Requests
+    /// with an invalid or revoked JWT are still rejected.
     #[must_use]
     pub fn optional(mut self) -> Self {
         self.0.optional = true;

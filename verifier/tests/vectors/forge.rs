@@ -1,4 +1,4 @@
-//! New random keys for each run, which are not stored, and valid and invalid JWTs signed by them.
+//! Generates temporary random keys for each run, and signs valid and invalid JWTs with them.
 
 use super::node::WALL_MS;
 use aws_lc_rs::hmac;
@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 pub(crate) const ISSUER: &str = "https://sessions.example.com";
 pub(crate) const AUDIENCE: &str = "billing";
-/// The beginning of a story, seconds since the epoch.
+/// The start time of a scenario, in seconds since the epoch.
 pub(crate) const NOW: u64 = WALL_MS / 1000;
 
 /// The keys that sign.
@@ -52,7 +52,7 @@ impl Key {
     }
 }
 
-/// The private keys of the cluster in the stories. Clones share them.
+/// The cluster's private keys in the scenarios. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Forge(Rc<Pairs>);
 
@@ -63,7 +63,7 @@ struct Pairs {
     chance: SystemRandom,
 }
 
-/// A JWT to be signed. Its header members and its claims are names and JSON texts, in order.
+/// A JWT to be signed. Its header fields and claims are ordered pairs of a name and raw JSON.
 #[derive(Clone)]
 pub(crate) struct Jwt {
     pub(crate) key: Key,
@@ -72,7 +72,8 @@ pub(crate) struct Jwt {
 }
 
 impl Jwt {
-    /// A valid JWT, as a node issues it: 10 s before the story begins, with a lifetime of 300 s.
+    /// A valid JWT as a node would issue it, 10 s before the scenario starts, with a lifetime of
+    /// 300 s.
     pub(crate) fn valid(user: &str, session: u8, rev: u64) -> Self {
         Self::by(Key::First, user, session, rev)
     }
@@ -120,7 +121,7 @@ impl Jwt {
         self
     }
 
-    /// Sets `iat` and `exp`, in seconds of the story.
+    /// Sets `iat` and `exp`, in seconds relative to the start of the scenario.
     pub(crate) fn lives(self, iat: i64, exp: i64) -> Self {
         let at = |seconds: i64| {
             NOW.checked_add_signed(seconds)
@@ -242,7 +243,7 @@ impl Forge {
         jwk
     }
 
-    /// The usual JWKS of the stories, with the first key only.
+    /// The default JWKS for scenarios, which contains only the first key.
     pub(crate) fn jwks(&self) -> String {
         self.jwks_of(&[Key::First])
     }

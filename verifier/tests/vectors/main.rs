@@ -1,7 +1,7 @@
-//! The test vectors of `verifier/docs/feed-protocol.md`: stories as text, which a verifier in any language
-//! can run. This test runs our own verifier.
+//! Runs this crate's verifier against the test vectors of `verifier/docs/feed-protocol.md`. The
+//! vectors are JSON scenarios that a verifier in any language can run.
 //!
-//! To write the files again, with new random keys that are not stored, run
+//! To regenerate the files with new temporary keys, run
 //! `CURFEW_MAKE_VECTORS=1 cargo test -p curfew-verifier --test vectors`.
 
 mod forge;
@@ -24,7 +24,7 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/vectors")
 }
 
-/// The stories in the files, by name. Writes the files first if `CURFEW_MAKE_VECTORS` is set.
+/// Reads the scenarios by name, regenerating the files first if `CURFEW_MAKE_VECTORS` is set.
 fn on_disk() -> BTreeMap<String, Story> {
     static ANEW: Once = Once::new();
     ANEW.call_once(|| {

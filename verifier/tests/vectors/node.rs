@@ -1,10 +1,10 @@
-//! The messages of a node, each as of a moment of the story.
+//! Builds a node's messages for a given time in a scenario.
 
 use serde_json::{Map, Value, json};
 
-/// The wall clocks at the beginning of a story, milliseconds: 2026-01-01T10:00:00.000Z.
+/// The wall clock time at the start of a scenario: 2026-01-01T10:00:00.000Z.
 pub(crate) const WALL_MS: u64 = 1_767_261_600_000;
-/// The cluster of the stories.
+/// The cluster ID used in scenarios.
 pub(crate) const CLUSTER: &str = "7f3ac210";
 
 /// A node.
@@ -13,7 +13,7 @@ pub(crate) struct ScriptedNode {
     pub(crate) cluster: &'static str,
     /// The id of its process.
     pub(crate) boot: &'static str,
-    /// The boot clock of the node at the beginning of the story, milliseconds.
+    /// The node's boot clock at the start of the scenario, in milliseconds.
     pub t0_ms: u64,
     /// The last log index that the node has applied.
     pub(crate) index: u64,
@@ -40,7 +40,7 @@ pub(crate) const B: ScriptedNode = ScriptedNode {
     ..A
 };
 
-/// A moment of the story, in the format of the feed.
+/// Formats a time in the scenario as a feed timestamp.
 pub(crate) fn moment(ms: u64) -> String {
     let moment = jiff::Timestamp::from_millisecond(
         i64::try_from(WALL_MS + ms).expect("a moment of this century"),
@@ -171,6 +171,6 @@ pub(crate) fn revocation(index: u64, ms: u64, keep_ms: u64, scope: &Value) -> St
     members.to_string()
 }
 
-/// How long the revocations of the stories are kept, milliseconds: the lifetime of a JWT (300 s),
-/// the leeway (5 s), `max_staleness` (2 s), and 10 s.
+/// How long scenarios retain revocations: the JWT lifetime (300 s), plus the leeway (5 s),
+/// `max_staleness` (2 s), and 10 s.
 pub(crate) const KEEP_MS: u64 = 317_000;

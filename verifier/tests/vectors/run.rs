@@ -1,5 +1,5 @@
-//! Runs our own verifier through a story: the tracker receives what happens, and the core gives the
-//! verdicts.
+//! Runs a scenario against this crate's verifier: the tracker receives the messages, and the core
+//! verifies the JWTs.
 
 use super::story::{Act, Step, Story, Verdict};
 use curfew_verifier::Refused;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// More than the number of parts of the memory. Each renewal sweeps one part.
 const RENEWALS: usize = 1_000;
 
-/// The clocks of a story.
+/// Clocks that the scenario controls.
 #[derive(Default)]
 struct Told {
     boot_us: AtomicU64,
@@ -41,7 +41,7 @@ struct Run<'a> {
     at_a_time: usize,
 }
 
-/// Runs a story. The stream arrives in pieces of `at_a_time` bytes.
+/// Runs a scenario, delivering the stream in chunks of `at_a_time` bytes.
 pub(crate) fn run(story: &Story, at_a_time: usize) {
     let clocks = Arc::<Told>::default();
     let settings = curfew_verifier::Settings {

@@ -1,5 +1,4 @@
-//! A story is the content of a file: settings, keys and JWTs by name, and the steps with their
-//! times.
+//! The format of a scenario file: settings, named keys and JWTs, and timed steps.
 
 use super::forge::{Forge, Jwt};
 use super::node::{ScriptedNode, WALL_MS};
@@ -7,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The boot clock of the verifier at the beginning of a story, microseconds.
+/// The verifier's boot clock at the start of a scenario.
 pub(crate) const BOOT_US: u64 = 1_000_000_000;
 
-/// One story.
+/// One scenario.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Story {
     pub(crate) name: String,
-    /// What the story shows.
+    /// What the scenario demonstrates.
     pub(crate) says: String,
     pub(crate) settings: StorySettings,
     /// The responses of the JWKS route, by name.
@@ -138,12 +137,12 @@ mod erased {
     }
 }
 
-/// Builds a story. Its time begins at 0. The clocks of the verifier and of the nodes run along,
-/// unless the story changes them.
+/// Builds a scenario. Time starts at 0, and the verifier's and nodes' clocks advance with it unless
+/// the scenario changes them.
 pub(crate) struct Teller {
     pub(crate) story: Story,
     pub(crate) forge: Forge,
-    /// The current moment of the story, microseconds.
+    /// The current scenario time, in microseconds.
     pub(crate) at_us: u64,
     /// How far the verifier's wall clock is ahead of true time, milliseconds.
     pub(crate) wall_off_ms: i64,
@@ -184,17 +183,17 @@ impl Teller {
         teller
     }
 
-    /// The current moment of the story, milliseconds.
+    /// The current scenario time, in milliseconds.
     pub(crate) fn ms(&self) -> u64 {
         self.at_us / 1000
     }
 
-    /// Advances the story to this moment, milliseconds.
+    /// Advances the scenario to this time, in milliseconds.
     pub(crate) fn at(&mut self, ms: u64) -> &mut Self {
         self.at_exactly(ms * 1000)
     }
 
-    /// Advances the story to this moment, microseconds.
+    /// Advances the scenario to this time, in microseconds.
     pub(crate) fn at_exactly(&mut self, us: u64) -> &mut Self {
         assert!(us >= self.at_us, "{}: time goes on", self.story.name);
         self.at_us = us;
@@ -239,7 +238,7 @@ impl Teller {
         self
     }
 
-    /// Adds a text that is not a JWT of the cluster.
+    /// Adds a string that is not one of the cluster's JWTs.
     pub(crate) fn token(&mut self, name: &str, text: String) -> &mut Self {
         self.story.jwts.insert(name.to_owned(), text);
         self

@@ -1,8 +1,8 @@
-/** What the response of a node means to the caller. */
+/** Converts a node's response to a result or an error. */
 import type { HttpResponse } from "../http/http.js";
 import { ApiKeyRefused, LoginRequired, RequestRefused, StepUpRequired, Unavailable, type CurfewError, type ErrorDetails } from "../errors.js";
 
-/** Another node, or a later try, may do better. */
+/** Statuses that are worth retrying, on another node or later. */
 const RETRIED = [408, 502, 503, 504];
 const KEY_CODES = ["api_key_missing", "api_key_invalid", "insufficient_scope"];
 

@@ -1,4 +1,4 @@
-/** Sends a call to one node after the other until one has an answer, or the time is over. */
+/** Tries a call on each node in turn until one returns a result or the timeout expires. */
 import { randomUUID, sleep } from "../builtins.js";
 import { LoginRequired, Unavailable, type CurfewError } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
@@ -8,7 +8,7 @@ import { standIn } from "../stand-in.js";
 import { readAnswer, type Trouble } from "./answer.js";
 import { NodeList } from "./node-list.js";
 
-/** How long one try at one node may take, milliseconds. */
+/** How long one try at one node may take, in milliseconds. */
 const TRY_MAX_MS = 3_000;
 /** With many nodes, an equal share would be too short for a healthy one. */
 const SHARES_MAX = 5;
@@ -25,7 +25,7 @@ export interface Call {
   readonly body?: object | undefined;
   /** The credential to send instead of the API key. */
   readonly bearer?: string | undefined;
-  /** A write is repeated with the same `Idempotency-Key`, and done once. */
+  /** A write is retried with the same `Idempotency-Key`, so it is applied only once. */
   readonly isWrite: boolean;
   /** The node answers late on purpose, so one try may take longer. */
   readonly mayWait?: boolean;
@@ -70,7 +70,7 @@ export class NodeCaller {
         const answer = await this.#try(node, call, request, shareOf(leftMs, nodes.length - index, call));
         if (typeof answer === "string") {
           firstReason ??= answer;
-          // The deadline can cut the last try short, and its time-out must not hide a wrong certificate.
+          // The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
           errors.push(unavailable(answer === firstReason ? answer : `${answer}; on the first attempt: ${firstReason}`));
           continue;
         }
@@ -85,7 +85,7 @@ export class NodeCaller {
     }
   }
 
-  /** A text says why no response came. */
+  /** Returns the response, or a string that explains why there was none. */
   async #try(node: URL, call: Call, request: { headers: Record<string, string>; body: string | undefined }, timeoutMs: number): Promise<{ readonly value: unknown } | Trouble | string> {
     const { method, path, signal } = call;
     const { position } = this.#nodes;

@@ -5,15 +5,15 @@ import { resolveSettings, type Settings } from "../settings.js";
 
 /** Options of one call. */
 export interface CallOptions {
-  /** Ends the call early. */
+  /** Aborts the call. */
   signal?: AbortSignal | undefined;
-  /** The time for this call, over all nodes, in milliseconds, instead of that of the client. */
+  /** The timeout for this call across all nodes, in milliseconds. Overrides the client's setting. */
   timeoutMs?: number | undefined;
 }
 
 /** Options of a call that writes. */
 export interface WriteOptions extends CallOptions {
-  /** The node does writes with the same key once. Default: a new random key for each call. */
+  /** Writes with the same key are applied only once. Default: a new random key for each call. */
   idempotencyKey?: string | undefined;
 }
 
@@ -34,18 +34,18 @@ export interface ApiRequest extends WriteOptions {
   bearer?: string | undefined;
 }
 
-/** The session of a visitor, who has not logged in. It has no JWT. */
+/** An anonymous session. It has no user and no JWT. */
 export type VisitorSession = SessionAnswer & { session_token: string };
 /** A session that has just started, with both credentials. */
 export type StartedSession = SessionAnswer & { session_token: string; session_jwt: string; jwt_expires_at: string };
-/** An active session, with a fresh JWT. That of a visitor, whose `user_id` is `null`, has none. */
+/** An active session with a fresh JWT. An anonymous session, whose `user_id` is `null`, has no JWT. */
 export type AuthenticatedSession = SessionAnswer & { session_jwt: string; jwt_expires_at: string };
 
 /**
- * Starts, checks, changes and revokes sessions. The members of requests and responses are those of the HTTP API.
+ * Creates, checks, changes, and revokes sessions. Requests and responses have the same fields as in the HTTP API.
  *
- * Each method tries one node after the other until `timeoutMs` is over. A write is done once, however often it is
- * repeated. Each method rejects with a subclass of `CurfewError` that says what to do.
+ * Each method tries the nodes in turn until `timeoutMs` expires. A write is applied only once, no matter how often it
+ * is retried. On failure, methods reject with a subclass of `CurfewError` that indicates what to do.
  *
  * ```js
  * const client = new Client();
@@ -60,9 +60,9 @@ export class Client {
     this.#caller = new NodeCaller(resolveSettings(settings));
   }
 
-  /** Starts a session. Keep its `session_token` in the user's cookie: only this response has it. */
+  /** Creates a session. Store its `session_token` in the user's cookie, because only this response contains it. */
   async start(request: StartRequest & { user_id: string }, options?: WriteOptions): Promise<StartedSession>;
-  /** Without `user_id`, the session is that of a visitor. */
+  /** Without `user_id`, creates an anonymous session. */
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession> {
     checkIdToken("start: id_token", request.id_token);
@@ -76,7 +76,7 @@ export class Client {
     return (await this.#caller.call({ ...call, ...options })) as AuthenticatedSession;
   }
 
-  /** Shows a session, even after its end. */
+  /** Returns a session, even if it has ended. */
   async get(sessionId: string, options?: CallOptions): Promise<SessionAnswer> {
     return this.#read(`/v1/sessions/${encode(sessionId)}`, options);
   }
@@ -93,27 +93,27 @@ export class Client {
   }
 
   /**
-   * Changes `attributes` and `claims`, or adds a factor. A new factor brings a new `session_token` for the cookie. With
-   * `apply: "now"`, verifiers refuse the JWTs from before the change, and the next `authenticate` brings a new one.
+   * Changes `attributes` and `claims`, or adds a factor. Adding a factor returns a new `session_token` for the cookie.
+   * With `apply: "now"`, verifiers reject JWTs issued before the change, and the next `authenticate` returns a new one.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
     return this.#write("PATCH", `/v1/sessions/${encode(sessionId)}`, request, options, request.confirm === "everywhere");
   }
 
   /**
-   * Ends one session, or those of a user. An unknown or ended session is no error: `revoked` does not count it. With
-   * `confirm: "everywhere"` it resolves when no node and no verifier accepts the sessions any more.
+   * Revokes one session or all of a user's sessions. An unknown or ended session is not an error, but is not counted in
+   * `revoked`. With `confirm: "everywhere"`, resolves only when no node or verifier accepts the sessions.
    */
   async revoke(request: RevokeRequest, options?: WriteOptions): Promise<SessionsEnded> {
     return this.#write("POST", "/v1/sessions/revoke", request, options, request.confirm === "everywhere");
   }
 
-  /** Calls a route that has no method here, with the same tries and errors. */
+  /** Calls a route that has no dedicated method, with the same retries and errors. */
   async request<Answer = unknown>({ method, path, ...rest }: ApiRequest): Promise<Answer> {
     return (await this.#caller.call({ method, path, isWrite: method !== "GET", ...rest })) as Answer;
   }
 
-  /** Closes the connections that are kept for later calls. They do not keep the process alive. */
+  /** Closes the pooled connections. Idle connections do not keep the process alive. */
   close(): void {
     this.#caller.close();
   }

@@ -1,4 +1,4 @@
-/** What a client remembers of the nodes. */
+/** Tracks the preferred order of the nodes and the position of the client's last write. */
 export class NodeList {
   #nodes: readonly URL[];
   #position: string | null = null;

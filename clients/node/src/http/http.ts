@@ -1,4 +1,4 @@
-/** HTTP to one node. Redirects are not followed, and no proxy of the environment is used. */
+/** Sends HTTP requests to one node. Redirects are not followed, and proxy environment variables are ignored. */
 import type { Agent, IncomingHttpHeaders, IncomingMessage } from "node:http";
 import { http, https, urlToHttpOptions } from "../builtins.js";
 import { secureContext } from "./certificates.js";
@@ -11,7 +11,7 @@ export interface HttpRequest {
   readonly method?: string | undefined;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
-  /** How long the response may take, milliseconds. For a stream: its head. */
+  /** How long the response may take, in milliseconds. For a stream: its head. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
@@ -108,7 +108,7 @@ interface Deadline {
   explain(error: unknown): unknown;
 }
 
-/** Joins the time-out of a request and its signal. */
+/** Combines a request's timeout with its abort signal. */
 function deadline({ timeoutMs, signal }: HttpRequest): Deadline {
   const controller = new AbortController();
   const abort = (): void => {

@@ -1,4 +1,4 @@
-/** What only a real node for tests takes from Node.js, in the way of ../builtins.ts. */
+/** Node.js built-ins that only real test nodes need, loaded in the same way as in ../builtins.ts. */
 /* eslint-disable @typescript-eslint/no-require-imports */
 const builtin = (process as Partial<typeof process>).getBuiltinModule;
 

@@ -8,7 +8,7 @@ import { Feed } from "./feed.js";
 import { respond } from "./routes.js";
 import { Store } from "./store.js";
 
-/** What a login in a test can set: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds` and other members of the HTTP API. */
+/** Options for a test login: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds`, and other HTTP API fields. */
 export type TestLoginOptions = Omit<LoginOptions, "actor">;
 
 /** A session of a test, with all its credentials. */
@@ -23,7 +23,7 @@ export interface TestLogin {
   readonly headers: { cookie: string };
 }
 
-/** A cluster in memory. What its methods do counts at once. */
+/** An in-memory cluster. Its methods take effect immediately. */
 export class TestCluster {
   readonly #feed = new Feed();
   readonly #store = new Store(this.#feed);
@@ -41,7 +41,7 @@ export class TestCluster {
     return { userId, sessionId: stored.session.session_id, sessionToken: stored.token, jwt: this.#feed.sign(stored), cookie, headers: { cookie } };
   }
 
-  /** Ends one session, or all sessions of the user with this id. */
+  /** Revokes one session, or all sessions of the user with this ID. */
   revoke(which: TestLogin | string): void {
     for (const stored of this.#active(which)) this.#store.revoke(stored, null);
   }
@@ -64,12 +64,12 @@ export class TestCluster {
     return active.map(({ session }) => JSON.parse(JSON.stringify(session)) as SessionShape);
   }
 
-  /** With `false`, no node answers: requests with a credential get 503 at once, and verifiers are stale. */
+  /** Pass `false` to simulate an outage: requests with a credential get 503 immediately, and verifiers are stale. */
   setAvailable(isAvailable: boolean): void {
     this.#feed.setAvailable(isAvailable);
   }
 
-  /** Ends and forgets all sessions, and makes the cluster available. Call it between tests. */
+  /** Revokes and deletes all sessions, and makes the cluster available. Call it between tests. */
   reset(): void {
     this.#store.clear();
     this.#feed.setAvailable(true);

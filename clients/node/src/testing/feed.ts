@@ -1,4 +1,4 @@
-/** Signs the JWTs of the stand-in, and tells its verifiers of keys and revocations. It needs no timer and no socket. */
+/** Signs the fake cluster's JWTs and notifies its verifiers of keys and revocations, without timers or sockets. */
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import type { FedVerifier } from "../stand-in.js";
 import { readKeys } from "../verifier/tokens/keys.js";

@@ -18,11 +18,11 @@ rm -rf "$0" || { sleep 1; rm -rf "$0"; }
 `;
 
 export interface NodeOptions {
-  /** Opens the listener for clients of Redis too, and its Sentinel. */
+  /** Also opens the Redis-compatible endpoint and its Sentinel. */
   readonly redis?: boolean;
-  /** The path of `curfew`. Else `CURFEW_BIN` counts, then the package `curfew-server`, then `PATH`. */
+  /** The path of the `curfew` binary. Default: `CURFEW_BIN`, then the `curfew-server` package, then `PATH`. */
   readonly program?: string;
-  /** Environment variables for the node, such as `CURFEW__LOG__LEVEL`. It inherits none of Curfew's. */
+  /** Environment variables for the node, such as `CURFEW__LOG__LEVEL`. The node inherits no Curfew variables. */
   readonly settings?: Readonly<Record<string, string>>;
 }
 
@@ -36,15 +36,15 @@ interface Addresses {
 }
 
 /**
- * Starts a real node, and waits until it is ready. It ends at `stop()`, or else with this process.
- * Clients, verifiers and middleware that you make while it runs do not use the stand-in.
+ * Starts a real node and waits until it is ready. It runs until `stop()` is called or this process exits. Clients,
+ * verifiers, and middleware that you create while it runs do not use the fake cluster.
  */
 export async function startNode(options: NodeOptions = {}): Promise<RunningNode> {
   const [node] = (await startNodes(1, options)) as [RunningNode];
   return node;
 }
 
-/** A node in a process of its own. */
+/** A node that runs in a separate process. */
 export class RunningNode {
   /** The address of the HTTP API. */
   readonly url: string;
@@ -52,7 +52,7 @@ export class RunningNode {
   readonly adminUrl: string;
   /** The root API key. */
   readonly apiKey: string;
-  /** The address for clients of Redis, with the API key. `null` without the option `redis`. */
+  /** The URL for Redis clients, including the API key. `null` without the `redis` option. */
   readonly redisUrl: string | null;
   readonly #sentinel: string | undefined;
   readonly #program: string;
@@ -75,7 +75,9 @@ export class RunningNode {
     slot.realNodes = (slot.realNodes ?? 0) + 1;
   }
 
-  /** All variables that connect an application. Those that do not apply are empty, so none of a real cluster stays in force. */
+  /**
+   * The environment variables that connect an application. Unused ones are empty, to override those of a real cluster.
+   */
   get environment(): Record<string, string> {
     return {
       CURFEW_URL: this.url,

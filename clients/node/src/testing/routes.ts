@@ -1,4 +1,4 @@
-/** The routes of the HTTP API that the stand-in has. */
+/** The HTTP API routes that the fake cluster implements. */
 import type { AuthenticateRequest, RevokeRequest } from "../client/api.js";
 import { CurfewError } from "../errors.js";
 import type { HttpResponse } from "../http/http.js";
@@ -90,7 +90,7 @@ function end(store: Store, sessions: readonly Stored[], reason: string | null): 
   return { revoked: sessions.length, index: store.index, position: `stand-in.${store.index}`, elapsed_ms: 0 };
 }
 
-/** The session of a visitor has no JWT. */
+/** An anonymous session has no JWT. */
 function withJwt(feed: Feed, stored: Stored): object {
   if (stored.session.user_id === null) return { session: stored.session };
   const jwt = feed.sign(stored);

@@ -1,4 +1,4 @@
-/** The sessions of the stand-in. */
+/** The fake cluster's sessions. */
 import { randomBytes } from "node:crypto";
 import type { ActorRequest, ChangeRequest, FactorRequest, FactorShape, SessionShape, StartRequest } from "../client/api.js";
 import { RequestRefused } from "../errors.js";
@@ -123,7 +123,7 @@ export function lacks(what: string): RequestRefused {
   return refuse(501, "not_in_stand_in", `the fake cluster in curfew/testing has no ${what}`);
 }
 
-/** A member that the stand-in ignored would let a test pass that fails with a node. */
+/** If the fake ignored a field, a test could pass here but fail against a real node. */
 export function checkMembers(request: object, known: readonly string[]): void {
   const unknown = Object.entries(request).find(([name, value]) => value != null && !known.includes(name));
   if (unknown !== undefined) throw lacks(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);

@@ -1,24 +1,27 @@
 /**
  * The clocks of a verifier. No other module of the verifier reads a clock.
  *
- * Node.js has no cheap call for the boot clock, which counts the time in which a machine sleeps. `performance.now()`
- * stands still then, on Linux. So a sleep shows as a jump: the wall clock advances further than the other one, and
- * everything that was known before is void. {@link SystemClock.slept} finds a sleep too whose length the wall clock
- * was set back by.
+ * Node.js has no cheap way to read the boot clock, which keeps counting while a machine is suspended. On Linux,
+ * `performance.now()` stops during a suspend, so the suspend appears as a jump: the wall clock advances further than
+ * the monotonic clock, which invalidates the lease. {@link SystemClock.slept} also detects a suspend when the wall
+ * clock was set back by the same amount.
  */
 import { readFileSync, uptime } from "../builtins.js";
 
 /**
- * The wall clock has jumped if it advances this much further than the other clock, microseconds. A step back by as much is
- * a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+ * The wall clock has jumped if it advances this much further than the other clock, in microseconds. A step back by as
+ * much is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
  */
 const JUMP_US = 100_000;
-/** A difference between the clocks that changes by less is not stored, microseconds. The wall clock counts in milliseconds. */
+/**
+ * A difference between the clocks that changes by less is not stored, in microseconds. The wall clock counts in
+ * milliseconds.
+ */
 const IN_STEP_US = 5_000;
-/** The largest gap between the readings before and after the wall clock was read, microseconds. */
+/** The largest gap between the readings before and after the wall clock was read, in microseconds. */
 const TOGETHER_US = 1_000;
 const READING_TRIES = 4;
-/** How often to look for a sleep that the wall clock does not show, microseconds. */
+/** How often to look for a sleep that the wall clock does not show, in microseconds. */
 const SLEEP_CHECK_US = 100_000;
 
 /** The uptime counts in hundredths of a second. */
@@ -28,7 +31,7 @@ const UPTIME_STEP_MS = 10;
 export interface Clock {
   /** Microseconds since some moment. Never goes back. */
   bootUs(): number;
-  /** The wall clock, milliseconds since the Unix epoch. */
+  /** The wall clock, in milliseconds since the Unix epoch. */
   wallMs(): number;
   /**
    * How long the machine has slept, as far as `bootUs` does not count it: milliseconds since some moment, at least and at
@@ -85,11 +88,14 @@ function hasUptime(): boolean {
 /** Reads the clocks, and counts the jumps. */
 export class WatchedClock {
   readonly #clock: Clock;
-  /** The wall clock minus the other one, microseconds, when this last changed. */
+  /** The wall clock minus the other one, in microseconds, when this last changed. */
   #aheadUs = Number.NaN;
-  /** Cluster time minus the other clock, microseconds. Until a node reports a time, every wall clock counts as ahead of it. */
+  /**
+   * Cluster time minus the other clock, in microseconds. Until a node reports a time, every wall clock counts as ahead
+   * of it.
+   */
   #clusterAheadUs = Number.NEGATIVE_INFINITY;
-  /** The machine had slept for at most this long when that was last looked up, milliseconds. */
+  /** The machine had slept for at most this long when that was last looked up, in milliseconds. */
   #sleptMaxMs = Infinity;
   #sleepCheckedUs = Number.NEGATIVE_INFINITY;
   #jumps = 0;

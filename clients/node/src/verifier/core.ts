@@ -1,8 +1,8 @@
 /**
- * Decides whether a JWT is accepted, and stores what the nodes say. It does no input or output.
+ * Decides whether to accept a JWT, and stores the state that nodes report. It performs no I/O.
  *
- * The order matters. To verify, the core reads the clocks, then checks the lease, then looks for revocations. In the
- * other direction, it stores revocations first, and renews the lease after that.
+ * The order matters. Verification reads the clocks, checks the lease, and then looks up revocations. Updates run in the
+ * opposite order: revocations are stored before the lease is renewed.
  */
 import { Refused } from "../errors.js";
 import { WatchedClock, type Clock, type Reading } from "./clock.js";
@@ -15,11 +15,14 @@ import { Memory, type Ending, type Revocation } from "./memory.js";
 import { Seen } from "./tokens/seen.js";
 import { verifiedSession, type VerifiedSession } from "./session.js";
 
-/** Cluster time may go back by this much while the lease stays valid, milliseconds. Nodes keep revocations for longer. */
+/**
+ * Cluster time may go back by this much while the lease stays valid, in milliseconds. Nodes keep revocations for
+ * longer.
+ */
 const LATE_MAX_MS = 10_000;
-/** A reported time that is further behind was set back, and is not only late, milliseconds. */
+/** A reported time that is further behind was set back, and is not only late, in milliseconds. */
 const SET_BACK_MS = 60_000;
-/** After this long without freshness, callers should wait longer before they ask again, microseconds. */
+/** After this long without freshness, callers should wait longer before they ask again, in microseconds. */
 const LONG_STALE_US = 10_000_000;
 
 /** What a verifier expects of each JWT. */
@@ -35,7 +38,7 @@ interface Known {
   readonly session: VerifiedSession;
   readonly kid: string;
   readonly key: PublicKey;
-  /** `Memory.news` at the last look-up that found nothing. */
+  /** The value of `Memory.news` at the last lookup that found nothing. */
   news: number;
 }
 

@@ -1,14 +1,15 @@
 /**
- * Calculates the lease of a verifier: how long it may accept JWTs without further messages.
+ * Calculates a verifier's lease: how long it may accept JWTs without receiving another message.
  *
- * The clock of a node and ours share only their rate. A response that echoes the random nonce of a request ties them
- * together, because the node wrote it after we had sent the request. The time at which a message arrives is never used.
+ * The node's clock and the verifier's run at the same rate but have unrelated origins. A response that echoes a
+ * request's random nonce relates them, because the node wrote it after the request was sent. Arrival times are never
+ * used.
  */
 import type { Reading } from "./clock.js";
 
 /** Two clocks drift apart by at most one microsecond in this many. */
 const DRIFT_DIVISOR = 1000;
-/** The largest age of an anchor, microseconds. The deduction for drift grows with the age. */
+/** The largest age of an anchor, in microseconds. The deduction for drift grows with the age. */
 const ANCHOR_LIFE_US = 120_000_000;
 const ANCHORS_MAX = 16;
 
@@ -28,7 +29,7 @@ export interface Beat {
 
 /** The right to accept JWTs until a fixed moment of our clock. */
 export interface Lease {
-  /** Every revocation that was acknowledged before this moment is known, microseconds. */
+  /** Every revocation that was acknowledged before this moment is known, in microseconds. */
   readonly asOfUs: number;
   readonly untilUs: number;
   /** The number of jumps when the lease was gained. */
@@ -51,7 +52,7 @@ interface Anchor {
   /** When we sent the request. */
   readonly asked: Reading;
   readonly boot: string;
-  /** The clock of the node in its response, milliseconds. */
+  /** The clock of the node in its response, in milliseconds. */
   readonly t_ms: number;
 }
 

@@ -1,8 +1,8 @@
 /**
- * The revocations that a verifier knows, each for as long as a JWT that it ends may live.
+ * Stores each revocation for as long as a JWT that it covers can be valid.
  *
- * The memory is bounded. When it is full, the caller must stop to renew the lease, so that a verifier with an incomplete
- * memory accepts no JWT.
+ * The memory is bounded. When it is full, the caller must stop renewing the lease, so that a verifier with incomplete
+ * state accepts no JWTs.
  */
 import type { Reading } from "./clock.js";
 import { driftOf } from "./freshness.js";
@@ -26,7 +26,7 @@ export type Revocation = { readonly keepMs: number } & (
 export type Ending = "session_revoked" | "session_changed";
 
 interface Kept {
-  /** When to forget the entry: our clock, microseconds. */
+  /** When to forget the entry: our clock, in microseconds. */
   untilUs: number;
 }
 
@@ -50,7 +50,7 @@ export class Memory {
   readonly #all = new Map<string, Kept & { below: number }>();
   readonly #kids = new Map<string, Kept>();
   #sweeper: Generator<Place, void, undefined> | null = null;
-  /** Grows with each stored revocation. While it stays, a look-up gives the same answer. */
+  /** Incremented for each stored revocation. A lookup's result cannot change while this value is unchanged. */
   news = 0;
 
   constructor(max = REVOCATIONS_MAX) {
@@ -107,8 +107,9 @@ export class Memory {
   }
 
   /**
-   * Looks at the next `count` revocations, and deletes those that ended `beyondMs` ago or earlier. A withdrawn key stays while
-   * the cluster publishes it, because a thief of the key can sign JWTs with any expiry.
+   * Examines the next `count` revocations and deletes those that expired at least `beyondMs` ago. A withdrawn key is
+   * retained while the cluster publishes it, because an attacker who has the key can sign JWTs with any expiration
+   * time.
    */
   sweep(now: Reading, beyondMs: number, isPublished: (kid: string) => boolean, count = SWEPT_AT_ONCE): void {
     const overUs = now.bootUs - beyondMs * 1000;
@@ -138,7 +139,10 @@ export class Memory {
   }
 }
 
-/** Joins a further cutoff of a user to the known ones. The highest one decides, and the floor stands for all others. */
+/**
+ * Merges an additional cutoff into a user's existing ones. The highest cutoff applies, and the floor summarizes the
+ * rest.
+ */
 function joinCutoffs(known: Cutoff | undefined, revBelow: number, except: string | null): Omit<Cutoff, "untilUs"> {
   if (known === undefined) return { revBelow, except, floor: 0 };
   if (revBelow > known.revBelow) return { revBelow, except, floor: except !== null && except === known.except ? known.floor : known.revBelow };

@@ -1,6 +1,6 @@
 import type { Claims } from "./tokens/jwt.js";
 
-/** The session that an accepted JWT names. It is frozen, because later calls of `verify` may return the same object. */
+/** The session of an accepted JWT. It is frozen because later calls to `verify` may return the same object. */
 export interface VerifiedSession {
   /** The user: the claim `sub`. */
   readonly userId: string;
@@ -8,7 +8,7 @@ export interface VerifiedSession {
   readonly sessionId: string;
   /** All claims of the JWT. */
   readonly claims: Claims;
-  /** When the JWT expires. The session usually goes on, and gives a new JWT for its session token. */
+  /** When the JWT expires. The session usually outlives it, and its session token can be exchanged for a new JWT. */
   readonly expiresAt: Date;
 }
 

@@ -14,20 +14,20 @@ export type { VerifiedSession };
 
 /** The state of a verifier. */
 export interface VerifierStatus {
-  /** Whether it accepts JWTs now. If not, it refuses each as `verifier_stale`. */
+  /** Whether the verifier currently accepts JWTs. If not, it rejects them all as `verifier_stale`. */
   readonly fresh: boolean;
-  /** The node that it follows, or `null` while it looks for one. */
+  /** The node that the verifier follows, or `null` while it is looking for one. */
   readonly node: string | null;
-  /** Why it left the last node, or `null`. */
+  /** Why the verifier disconnected from the last node, or `null`. */
   readonly problem: string | null;
 }
 
 /**
- * Verifies JWTs in memory, and refuses those of revoked sessions within milliseconds.
+ * Verifies JWTs in memory, and rejects those of revoked sessions within milliseconds.
  *
- * It follows the cluster in the background, from the constructor on, and does not keep the process alive. While it
- * cannot prove that it knows all revocations, it refuses every JWT as `verifier_stale`: respond with 503 then, and do
- * not log out the user.
+ * The verifier starts following the cluster in the background as soon as it is constructed, and does not keep the
+ * process alive. While it cannot prove that it knows every revocation, it rejects every JWT as `verifier_stale`. In
+ * that case, return 503 and do not log out the user.
  *
  * ```js
  * const verifier = new Verifier();
@@ -87,14 +87,14 @@ export class Verifier {
     return this.#core;
   }
 
-  /** The present state. */
+  /** The current status. */
   get status(): VerifierStatus {
     return { fresh: this.#core.isReady, node: this.#follower.following?.origin ?? null, problem: this.#problem?.message ?? null };
   }
 
   /**
-   * Resolves when the verifier accepts JWTs. Rejects after `timeout` milliseconds, by default `timeoutMs` of the
-   * settings: with `ApiKeyRefused` if no node accepts the API key, else with `Unavailable`.
+   * Resolves once the verifier accepts JWTs. Rejects after `timeout` milliseconds (by default, the `timeoutMs` setting)
+   * with `ApiKeyRefused` if no node accepts the API key, or with `Unavailable` otherwise.
    */
   async ready({ timeout = this.#timeoutMs }: { timeout?: number | undefined } = {}): Promise<void> {
     await new Promise<void>((resolve, reject) => {
@@ -116,7 +116,7 @@ export class Verifier {
     });
   }
 
-  /** Returns the session that a JWT names, or throws `Refused`. It never waits. */
+  /** Returns the JWT's session, or throws `Refused`. It never waits. */
   verify(jwt: string): VerifiedSession {
     try {
       return this.#core.verify(jwt);
@@ -126,16 +126,16 @@ export class Verifier {
   }
 
   /**
-   * Calls `callback` once when a session is revoked, with the reason. Returns a function that ends the watch. Use it to
-   * close a WebSocket or a stream.
+   * Calls `callback` once, with the reason, when a session is revoked. Use it to close a WebSocket or a stream. Returns
+   * a function that cancels the watch.
    *
-   * A session that expires, or whose claims change, ends no watch. Neither does `close`.
+   * The callback is not called when the session expires, when its claims change, or on `close`.
    */
   watch(session: VerifiedSession, callback: (code: WatchEndedCode) => void): () => void {
     return this.#watches.add(session, callback);
   }
 
-  /** Ends all connections to the nodes. After that, the verifier refuses every JWT as stale. */
+  /** Closes all connections to the nodes. The verifier then rejects every JWT as stale. */
   close(): void {
     this.#closing.abort();
     this.#core.clear();

@@ -1,17 +1,17 @@
-/** Tells when the session of an accepted JWT is revoked. */
+/** Notifies callers when the session of an accepted JWT is revoked. */
 import type { RefusedCode } from "../errors.js";
 import type { Memory, Revocation } from "./memory.js";
 import { kidOf, type VerifiedSession } from "./session.js";
 import type { News } from "./feed/tracker.js";
 
-/** How many watches may be open. A further one ends at once. */
+/** The maximum number of open watches. Additional watches end immediately. */
 const WATCHES_MAX = 200_000;
 
 /**
  * Why a watch has ended.
  *
  * - `session_revoked`: the session was revoked.
- * - `token_invalid`: the key that signed the JWT was withdrawn. The session goes on, and can get a new JWT.
+ * - `token_invalid`: the key that signed the JWT was withdrawn. The session is still active and can get a new JWT.
  * - `token_expired`: the JWT has expired, and the verifier missed some messages, perhaps the revocation. Ask a node.
  * - `verifier_stale`: there are too many watches, or the verifier is closed. Ask a node.
  */
@@ -71,7 +71,7 @@ export class Watches implements News {
     for (const watch of this.#watches) this.#check(watch);
   }
 
-  /** No session of the former cluster goes on. */
+  /** All sessions from the previous cluster are now invalid. */
   anotherCluster(): void {
     for (const watch of this.#watches) this.#end(watch, "session_revoked");
   }

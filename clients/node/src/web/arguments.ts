@@ -1,4 +1,7 @@
-/** Throws unless `given` is an object with no other members than `names`. Else `logoutEverywhere("bob")` would log out the caller. */
+/**
+ * Throws unless `given` is an object with only the fields in `names`. Otherwise `logoutEverywhere("bob")` would log out
+ * the caller.
+ */
 export function checkMembers(method: string, given: unknown, names: readonly string[]): void {
   const isObject = typeof given === "object" && given !== null && !Array.isArray(given);
   if (isObject && Object.entries(given).every(([name, value]) => value === undefined || names.includes(name))) return;

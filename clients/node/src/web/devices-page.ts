@@ -9,13 +9,13 @@ import type { RequestSession } from "./session.js";
 
 /** The settings of the page with the user's devices. */
 export interface DevicesOptions {
-  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
+  /** Where to redirect a browser that isn't logged in, such as `/login`. Default: return 401. */
   loginPage?: string | undefined;
 }
 
 /**
- * The page on which users see their devices and log them out: HTML, or JSON if `Accept` asks for it. `POST` with the query
- * `?end=<session id>` logs out one device, and with `?end=others` all but the present one.
+ * Serves the page where users list and log out their devices, as HTML or, if `Accept` requests it, as JSON. A `POST`
+ * with `?end=<session id>` logs out one device, and `?end=others` logs out all except the current one.
  */
 export async function devicesPage(session: RequestSession, request: IncomingMessage | Request, options: DevicesOptions = {}): Promise<Answer> {
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));

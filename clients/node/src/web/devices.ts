@@ -12,7 +12,7 @@ export interface Device {
   ip_address: string | null;
   started_at: string;
   last_seen_at: string;
-  /** The member of staff who acts as the user there. Then it is no device of the user. */
+  /** The staff member who is impersonating the user. If set, this is not one of the user's own devices. */
   actor?: { user_id: string; reason: string } | null;
 }
 
@@ -27,7 +27,7 @@ export function deviceAttributes(request: WebRequest): Record<string, string> {
   };
 }
 
-/** Lists the devices of the user who has this session token, the present one first. */
+/** Lists the devices of the user who has this session token, starting with the current device. */
 export async function listDevices(client: Client, token: string): Promise<Device[]> {
   const { devices } = await client.request<{ devices: Device[] }>({ method: "GET", path: "/v1/devices", bearer: token });
   return devices.sort((one, other) => Number(other.current) - Number(one.current));

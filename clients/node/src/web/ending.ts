@@ -1,4 +1,4 @@
-/** Ends the sessions that a request shows: at a logout, and at a login. */
+/** Revokes the sessions that a request presents, at logout and at login. */
 import type { RevokeRequest, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
 import { RequestRefused } from "../errors.js";
@@ -17,7 +17,9 @@ export async function endShown(services: Services, shown: readonly Shown[], reas
   }
 }
 
-/** Ends the sessions under an earlier name of the cookie. Else they would be back when `domain` gets its earlier value. */
+/**
+ * Revokes the sessions stored under an earlier cookie name, which would otherwise return if `domain` were changed back.
+ */
 export async function endRetired({ client }: Services, tokens: readonly string[], reason: string): Promise<void> {
   for (const session_token of tokens) await client.revoke({ session_token, reason });
 }

@@ -5,7 +5,7 @@ import { readStepUp, type StepUp } from "./step-up.js";
 
 /** The options of the guards of all frameworks. */
 export interface GuardOptions extends StepUp {
-  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
+  /** Where to redirect a browser that isn't logged in, such as `/login`. Default: return 401. */
   loginPage?: string | undefined;
 }
 

@@ -1,4 +1,4 @@
-/** What the session changes in the status and the headers of a response, in all frameworks. */
+/** How the session affects a response's status and headers, in every framework. */
 import type { CurfewError } from "../errors.js";
 import { headersOf } from "../problem.js";
 import { type Cookie, setCookie } from "./cookies/cookies.js";

@@ -18,25 +18,28 @@ import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
 import { SessionWatch } from "./identity/watch.js";
 
-/** What a login can set besides the user: `claims`, `ttl_seconds` and other members of the HTTP API. */
+/** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
 export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token"> {
-  /** The ID token of your login provider, after you have checked it. A logout at the provider then ends the session. */
+  /**
+   * The ID token from your identity provider, which you must have verified. A logout at the provider then revokes the
+   * session.
+   */
   idToken?: string | undefined;
-  /** What the user has proven, such as `["pwd", "otp"]`. */
+  /** The authentication factors that you have verified, such as `["pwd", "otp"]`. */
   factors?: readonly (string | FactorRequest)[] | undefined;
-  /** The user of the present session acts as this user, for example to help. The node records the reason. */
+  /** Makes the current session's user impersonate this user, for example for support. The node records the reason. */
   actor?: { reason: string } | undefined;
 }
 
-/** The changes to a session. They are merge patches: `null` removes a member. */
+/** Changes to a session, as merge patches: `null` removes a field. */
 export interface SessionChanges {
   claims?: Record<string, unknown> | undefined;
   attributes?: Record<string, unknown> | undefined;
-  /** `now`: every service with a verifier refuses JWTs with the old claims at once. */
+  /** With `now`, every service that has a verifier immediately rejects JWTs that carry the old claims. */
   apply?: "now" | undefined;
 }
 
-/** Who is logged in, and what the application can do about it. Each HTTP request has one. */
+/** The session of one HTTP request. It identifies the logged-in user and provides login and logout methods. */
 export class RequestSession {
   readonly #services: Services;
   readonly #request: WebRequest;
@@ -93,20 +96,20 @@ export class RequestSession {
     return credential?.kind === "token" ? credential.value : null;
   }
 
-  /** The member of staff who acts as the user, or `null`. */
+  /** The staff member who is impersonating the user, or `null`. */
   get actor(): string | null {
     const act = this.claims?.act;
     return typeof act === "object" && act !== null && "sub" in act && typeof act.sub === "string" ? act.sub : null;
   }
 
-  /** Aborts when the session ends. `userId` and `claims` stay. */
+  /** A signal that aborts when the session ends. `userId` and `claims` keep their values. */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
     if (this.#watch === null && !this.#ended.signal.aborted) this.#follow();
     return this.#ended.signal;
   }
 
-  /** Throws unless somebody is logged in, and as strongly and recently as you ask for. */
+  /** Throws unless a user is logged in and the login is as strong and as recent as `stepUp` requires. */
   require(stepUp: StepUp = {}): void {
     const checked = readStepUp(stepUp);
     try {
@@ -120,8 +123,8 @@ export class RequestSession {
   }
 
   /**
-   * Logs the user in, after you have checked the password. An earlier session of this browser ends, so that nobody can
-   * prepare a session for somebody else.
+   * Logs the user in. Call it after you have checked the password. Any earlier session in this browser is revoked,
+   * which prevents session fixation.
    */
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#do(async () => {
@@ -146,7 +149,7 @@ export class RequestSession {
     });
   }
 
-  /** Ends each session that the request shows, and has the browser delete the cookie. */
+  /** Revokes every session that the request presents, and deletes the cookie. */
   logout(): Promise<void>;
   logout(unwanted: unknown = {}): Promise<void> {
     return this.#do(() => {
@@ -155,7 +158,7 @@ export class RequestSession {
     });
   }
 
-  /** Ends all sessions of the user: on every device, or on every other device with `keepThis`. */
+  /** Revokes the user's sessions on every device, or on every other device with `keepThis`. */
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#do(async () => {
       checkMembers("logoutEverywhere", options, ["keepThis"]);
@@ -166,7 +169,7 @@ export class RequestSession {
     });
   }
 
-  /** Lets the session and its cookie last for this many seconds from now, unless they last longer already. */
+  /** Extends the session and its cookie to this many seconds from now, unless they already last longer. */
   extend(seconds: number): Promise<void> {
     return this.#do(async () => {
       const { checker, client } = this.#services;
@@ -179,7 +182,7 @@ export class RequestSession {
     });
   }
 
-  /** Records a factor that the user has just proven, such as `otp`. The session goes on with a new token. */
+  /** Records a factor that you have just verified, such as `otp`. The session gets a new session token. */
   addFactor(method: string): Promise<void> {
     return this.#change({ add_factor: { method } });
   }
@@ -189,7 +192,7 @@ export class RequestSession {
     return this.#change(changes);
   }
 
-  /** @hidden Internal. Lists the devices on which the user is logged in, the present one first. */
+  /** @hidden Internal. Lists the devices on which the user is logged in, starting with the current one. */
   devices(): Promise<Device[]>;
   devices(unwanted: unknown = {}): Promise<Device[]> {
     return this.#do(() => {
@@ -302,7 +305,7 @@ export class RequestSession {
     if (this.#isOpen) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 
-  /** Runs an action that ends the present session. That must not cut the response to this request. */
+  /** Runs an action that revokes the current session without aborting the response to this request. */
   async #unwatched<Result>(action: () => Promise<Result>): Promise<Result> {
     const wasWatched = this.#watch !== null;
     this.close();

@@ -24,12 +24,12 @@ import { mustBeAwaited } from "./unawaited.js";
 /** The session whose handler `fetch` is running. */
 const outer = new AsyncLocalStorage<RequestSession>();
 
-/** The settings of the web part. All have defaults, and most can come from the environment. */
+/** Settings for the web integrations. All have defaults, and most can be set in the environment. */
 export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {}
 
 /**
- * Finds the session of each HTTP request. The middleware for Express, the plug-in for Fastify and the functions for
- * Next.js are thin layers over it; use it to connect any other framework.
+ * Resolves the session of each HTTP request. The Express, Fastify, and Next.js integrations are thin layers over this
+ * class. Use it to integrate any other framework.
  */
 export class Sessions {
   /** The client for sessions, with the same settings. */
@@ -76,9 +76,9 @@ export class Sessions {
   }
 
   /**
-   * Opens the session of a request of `node:http`, and calls `next` with it. The response sets the cookie, and ends with
-   * the session. If the user is not logged in, or no node can tell, `next` may throw the error: this method answers it.
-   * `forwarded` is what a framework knows from `X-Forwarded-*`, such as Koa's context.
+   * Opens the session of a `node:http` request and passes it to `next`. The response sets the cookie and is closed when
+   * the session ends. If `next` throws because the user is not logged in or no node is available, this method sends the
+   * error response. `forwarded` is the framework's view of `X-Forwarded-*`, such as Koa's context.
    */
   handle<Result>(
     request: IncomingMessage,
@@ -89,20 +89,20 @@ export class Sessions {
     return handleNode(this, request, response, next, forwarded);
   }
 
-  /** As `handle`, for frameworks and functions that take a `Request` and return a `Response`. */
+  /** Like `handle`, but for frameworks and functions that take a `Request` and return a `Response`. */
   fetch(request: Request, handler: (session: RequestSession) => Response | Promise<Response>, forwarded?: Forwarded): Promise<Response> {
     return handleFetch(this, request, (session) => outer.run(session, handler, session), forwarded);
   }
 
   /**
-   * Opens the session of a WebSocket handshake. Returns `null` after it has refused the handshake: nobody is logged in, or
-   * a page of another site has opened the WebSocket. The socket closes a second after `session.ended` has aborted.
+   * Opens the session of a WebSocket handshake. Rejects the handshake and returns `null` if nobody is logged in or the
+   * request is cross-site. The socket closes one second after `session.ended` aborts.
    */
   upgrade(request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
     return mustBeAwaited("sessions.upgrade(..)", handleUpgrade(this, request, socket, forwarded));
   }
 
-  /** Stops to follow the cluster. */
+  /** Stops following the cluster. */
   close(): void {
     this.verifier.close();
   }

@@ -6,7 +6,7 @@ import { StepUpRefusal } from "../problem.js";
 export interface StepUp {
   /** The assurance level that the factors must reach. */
   acr?: "aal1" | "aal2" | "aal3" | undefined;
-  /** The highest age of the newest factor. */
+  /** The maximum age of the most recent factor, in seconds. */
   maxAgeSeconds?: number | undefined;
 }
 

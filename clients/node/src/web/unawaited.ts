@@ -1,6 +1,6 @@
 const MEMBERS = ["userId", "sessionId", "claims", "jwt", "sessionToken", "actor", "ended"];
 
-/** Makes a missing `await` an error. Else `userId` would be `undefined`, which passes a comparison with `null`. */
+/** Turns a missing `await` into an error. Otherwise `userId` would be `undefined`, which passes a `!== null` check. */
 export function mustBeAwaited<Result>(call: string, promise: Promise<Result>): Promise<Result> {
   const get = (): never => {
     throw new TypeError(`this is a promise, not a session; write \`await ${call}\``);

@@ -1,4 +1,4 @@
-/** What the test vectors cannot hold: bytes that are not UTF-8, and texts at the limits of size. */
+/** Cases that the test vectors cannot express: invalid UTF-8, and input at the size limits. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { JWKS_MAX_BYTES, readKeys, UnusableKeys } from "../../src/verifier/tokens/keys.js";

@@ -62,7 +62,7 @@ test("the packed package works in another project", async () => {
       if (required.LoginRequired !== LoginRequired) throw new Error("import and require give two copies");
       console.log([LoginRequired, ...[web, express, fastify].map((part) => Object.keys(part)[0])].length);`;
     await writeFile(join(folder, "program.js"), program);
-    // The program ends by itself: a verifier does not keep its process alive.
+    // The script exits on its own, because a verifier does not keep its process alive.
     const ended = await run(process.execPath, ["program.js"], { cwd: folder, timeout: 20_000 });
     assert.equal(ended.stdout, "4\n");
     const bundled = 'import { Sessions } from "curfew/web"; new Sessions({ apiKey: "cfk_1", nodes: "https://127.0.0.1:1" }).close();';

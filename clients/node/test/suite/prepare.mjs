@@ -1,4 +1,5 @@
-// Installs the package into build/suite, with the applications beside it. With the name of a framework, it then builds that application.
+// Installs the package and the applications into build/suite. If a framework is specified, also builds that
+// application.
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";

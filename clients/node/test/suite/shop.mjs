@@ -56,7 +56,7 @@ const HANDLERS = {
 
 export const ROUTES = Object.keys(HANDLERS);
 
-/** Runs the handler of a route. `body` is a text, or gives its parts one after the other. */
+/** Runs a route's handler. `body` is a string or an iterable of chunks. */
 export async function run(url, session, { makeGuard, json } = {}) {
   const { pathname, searchParams } = new URL(url, "http://localhost");
   const query = Object.fromEntries(searchParams);

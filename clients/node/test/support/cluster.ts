@@ -7,7 +7,7 @@ import { type RunningNode, startNodes } from "../../src/testing/node.js";
 
 const PATIENCE_MS = 20_000;
 
-/** The program to test with. */
+/** The binary under test. */
 export const program = resolve(process.env.CURFEW_BIN ?? "../../target/debug/curfew");
 
 /** For the option `skip` of a test: why there is no node, or `false`. */

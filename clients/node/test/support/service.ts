@@ -1,4 +1,4 @@
-/** Runs a verifier in a process of its own, which can be stopped and blocked. */
+/** Runs a verifier in a separate process, which can be stopped and blocked. */
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
@@ -24,7 +24,7 @@ export class Service implements AsyncDisposable {
     return service;
   }
 
-  /** Sends an order without waiting for its answer. */
+  /** Sends a command without waiting for the response. */
   send(order: string): void {
     this.#process.stdin.write(`${order}\n`);
   }
@@ -35,7 +35,7 @@ export class Service implements AsyncDisposable {
     return line.done === true ? "the process has ended" : line.value;
   }
 
-  /** Sends an order, and returns the answer. */
+  /** Sends a command and returns the response. */
   async ask(order: string): Promise<string> {
     this.send(order);
     return this.read();

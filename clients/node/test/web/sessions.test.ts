@@ -50,7 +50,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   }
 
   async function loginWithExpiredJwt(): Promise<Browser> {
-    // A JWT lives for half of the idle time-out.
+    // A JWT is valid for half of the idle timeout.
     const browser = await login("ada", { idle_timeout_seconds: 6 });
     action = (session) => session.jwt;
     const jwt = JSON.parse((await browser.get("/do")).text) as string;

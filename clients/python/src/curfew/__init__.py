@@ -1,4 +1,4 @@
-"""Sessions that end everywhere at once: a client and a JWT verifier for a Curfew cluster."""
+"""The Python SDK for Curfew: a session client and an in-process JWT verifier."""
 
 from .client import AsyncClient, Client
 from .errors import (

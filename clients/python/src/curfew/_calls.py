@@ -1,6 +1,6 @@
-"""Decides what a client does: which node gets a request, when it is repeated, and what a response means.
+"""The client's logic: node selection, retries, and response handling.
 
-Nothing here does I/O. :func:`attempts` yields requests and pauses, and gets back what came of them. So
+This module performs no I/O. :func:`attempts` yields requests and pauses and receives their results, so
 :class:`~curfew.Client` and :class:`~curfew.AsyncClient` differ only in how they send and wait.
 """
 
@@ -65,7 +65,7 @@ def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
 
 
 def check_id_token(options: Mapping[str, Any]) -> None:
-    """Raises unless the ID token is absent or a text. A node takes ``None`` for absent, and would link nothing."""
+    """Raises unless the ID token is omitted or a non-empty string. Given ``None``, a node would not link the login."""
     if "id_token" not in options:
         return
     advice = "pass the ID token as the string that the identity provider sent, or omit it"
@@ -110,7 +110,7 @@ def _name(text: str) -> str:
 
 
 def any_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: str | None) -> Call:
-    """A call of a route without a method of its own."""
+    """A call to a route that has no dedicated method."""
     if not path.startswith("/"):
         raise ValueError("path must begin with /")
     return Call(method.upper(), path, body, bearer, is_write=method.upper() not in ("GET", "HEAD"))
@@ -146,7 +146,7 @@ def _is_later(position: str, known: str | None) -> bool:
 def attempts(
     call: Call, settings: Settings, nodes: Nodes
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
-    """Tries a call at one node after the other until the time-out; returns the body of the response."""
+    """Tries a call on each node in turn until the timeout expires, and returns the response body."""
     headers, body = _headers(call, settings), None if call.body is None else _json(call.body)
     if _process.stand_in is not None:
         return _process.stand_in.answer(call, body, settings.audience)
@@ -167,7 +167,7 @@ def attempts(
             response = yield Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
-                # The deadline can cut the last try short, and its time-out must not hide a wrong certificate.
+                # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
                 before = "" if str(response) == first_reason else f"; on the first attempt: {first_reason}"
                 nodes.failed(node)
                 troubles.append(_no_answer(f"{response}{before}"))

@@ -1,7 +1,7 @@
 """Sends requests to one node. This is the only module that uses httpx.
 
-It uses the transports of httpx, not its clients: they follow no redirect, keep no cookie, ignore proxies in the
-environment, and log no URL.
+It uses httpx transports rather than clients, because transports don't follow redirects, store cookies, read proxy
+environment variables, or log URLs.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ KEEP_ALIVE_SECONDS = 30.0
 
 
 class NodeError(Exception):
-    """A node gave no complete response. The request may have been done."""
+    """A node did not return a complete response. The request may still have been applied."""
 
 
 @dataclass(frozen=True)
@@ -82,7 +82,7 @@ class _Body:
 class Sender:
     """Sends requests from threads.
 
-    A request imports no module. Else a process that is forked meanwhile would wait for ever for the lock of the module.
+    A request never imports a module, because a process forked during the import would wait forever for its lock.
     """
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
@@ -158,7 +158,7 @@ async def _close_with_loop(transport: httpx.AsyncHTTPTransport) -> AsyncGenerato
 
 
 class AsyncSender:
-    """Sends requests from asyncio. Each event loop has connections of its own, which end with it."""
+    """Sends requests from asyncio. Each event loop has separate connections, which close with the loop."""
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
         self._context = PerProcess(context)

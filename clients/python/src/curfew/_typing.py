@@ -1,4 +1,4 @@
-"""What Python 3.10 lacks in :mod:`typing`."""
+"""Backports of :mod:`typing` features that Python 3.10 lacks."""
 
 import sys
 

@@ -1,6 +1,6 @@
 """Sessions for ASGI applications: Starlette, Litestar, Quart and all others.
 
-Put :class:`CurfewMiddleware` around the application. A handler then finds the session of its request, a
+Wrap the application in :class:`CurfewMiddleware`. A handler then finds the session of its request, a
 :class:`~curfew.web.AsyncSession`, in ``request.state.curfew``, which is ``scope["state"]["curfew"]``.
 """
 
@@ -40,7 +40,7 @@ __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "ses
 
 
 class CurfewMiddleware:
-    """Finds out who sends a request, renews sessions, and ends streams and WebSockets with their session."""
+    """Authenticates requests, renews sessions, and closes streams and WebSockets when their session ends."""
 
     def __init__(self, app: App, **options: Unpack[WebOptions]) -> None:
         self._app = app
@@ -53,7 +53,7 @@ class CurfewMiddleware:
         return Web(**self._options)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serves a request, a WebSocket, or the life of the application."""
+        """Handles an HTTP request, a WebSocket, or the application's lifespan events."""
         if scope["type"] == "lifespan":
             await self._live(scope, receive, send)
         elif scope["type"] in ("http", "websocket"):
@@ -137,7 +137,7 @@ def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = 
 def login_required(
     app: App | None = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
-    """Lets only users who are logged in reach an ASGI application, or a part of one. The options are of ``require``."""
+    """Restricts an ASGI application, or part of one, to logged-in users. Takes the same options as ``require``."""
     guard = Guard.of(acr, max_age_seconds, unknown)
 
     def protect(app: App) -> App:
@@ -178,7 +178,7 @@ async def _read(receive: Receive, most: int) -> bytes:
 
 
 async def devices(scope: Scope, receive: Receive, send: Send) -> None:
-    """The page "your devices", as an ASGI application."""
+    """The "Your devices" page, as an ASGI application."""
     await send_answer(await show_devices(session_of(scope), await _read(receive, BODY_MAX)), send)
 
 

@@ -29,16 +29,16 @@ if TYPE_CHECKING:
 
 
 class Client:
-    """Starts, checks, changes and revokes sessions. Threads can share one client.
+    """Creates, checks, changes, and revokes sessions. A client can be shared between threads.
 
-    The options are those of :class:`~curfew.SettingsOptions`. The members of requests and responses are those of the
-    HTTP API. Each method tries the nodes in the given order, and repeats what failed until ``timeout`` has passed; a
-    write is done only once all the same. Each raises a subclass of :class:`~curfew.CurfewError`:
+    See :class:`~curfew.SettingsOptions` for the options. Requests and responses have the same fields as in the HTTP
+    API. Each method tries the nodes in the given order and retries until ``timeout`` expires, but a write is applied
+    only once. On failure, methods raise a subclass of :class:`~curfew.CurfewError`:
 
     * :class:`~curfew.LoginRequired`: the user must log in again;
-    * :class:`~curfew.Unavailable`: no node could answer, so try later;
-    * :class:`~curfew.ApiKeyRefused`: the API key is missing or wrong, or lacks a scope;
-    * :class:`~curfew.RequestRefused`: the request is wrong, or does not fit the present state.
+    * :class:`~curfew.Unavailable`: no node could respond, so retry later;
+    * :class:`~curfew.ApiKeyRefused`: the API key is missing or invalid, or lacks a scope;
+    * :class:`~curfew.RequestRefused`: the request is invalid or conflicts with the current state.
 
     Example:
         >>> with Client() as client:
@@ -53,9 +53,9 @@ class Client:
         self._sender = Sender(self._settings.ssl_context)
 
     def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
-        """Starts a session of a user, or without ``user_id`` that of a visitor.
+        """Creates a session for a user, or an anonymous session if ``user_id`` is omitted.
 
-        Only this response has the ``session_token``: keep it in the user's cookie.
+        Store the ``session_token`` in the user's cookie, because only this response contains it.
         """
         answer: SessionAnswer = self._call(calls.start(user_id, options))
         return answer
@@ -66,7 +66,7 @@ class Client:
         return answer
 
     def get(self, session_id: str) -> SessionAnswer:
-        """Returns a session, even after its end."""
+        """Returns a session, even if it has ended."""
         answer: SessionAnswer = self._call(calls.get(session_id))
         return answer
 
@@ -83,16 +83,16 @@ class Client:
     def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         """Changes ``attributes`` and ``claims``, or adds a factor.
 
-        With ``apply="now"``, verifiers refuse the JWTs from before the change, with the code ``session_changed``.
-        After ``add_factor``, the response has a new ``session_token``: put it into the cookie.
+        With ``apply="now"``, verifiers reject JWTs issued before the change, with the code ``session_changed``. After
+        ``add_factor``, the response contains a new ``session_token``, which you must store in the cookie.
         """
         answer: SessionAnswer = self._call(calls.change(session_id, changes))
         return answer
 
     def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
-        """Ends the sessions that ``session_id``, ``session_token`` or ``user_id`` names.
+        """Revokes the sessions identified by ``session_id``, ``session_token``, or ``user_id``.
 
-        With ``confirm="everywhere"``, it returns when no node and no verifier accepts them any more.
+        With ``confirm="everywhere"``, returns only when no node or verifier accepts them.
         """
         answer: SessionsEnded = self._call(calls.revoke(sessions))
         return answer
@@ -100,7 +100,7 @@ class Client:
     def request(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, bearer: str | None = None
     ) -> Any:
-        """Calls a route that has no method here. A ``bearer`` (a session token) stands for the API key."""
+        """Calls a route that has no dedicated method. If given, ``bearer`` (a session token) replaces the API key."""
         return self._call(calls.any_call(method, path, body, bearer))
 
     def _call(self, call: calls.Call) -> Any:

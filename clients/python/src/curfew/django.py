@@ -1,7 +1,7 @@
 """Sessions for Django.
 
 Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds the session of its request in
-``request.curfew``. Settings can stand in ``settings.py``: ``CURFEW = {"login_url": "/login"}``.
+``request.curfew``. Settings can be defined in ``settings.py``: ``CURFEW = {"login_url": "/login"}``.
 
 Names outside ``__all__`` are internal.
 """
@@ -45,7 +45,7 @@ _SHARED_WITH_NINJA: set[Any] = set()
 
 
 class DjangoSession(Session):
-    """The session of a request. For asynchronous views, each method has a twin whose name begins with ``a``."""
+    """A request's session. For asynchronous views, each method has a variant whose name starts with ``a``."""
 
     def __init__(self, web: Web, state: LoginState) -> None:
         super().__init__(web, state)
@@ -64,7 +64,7 @@ class DjangoSession(Session):
     @property
     @async_unsafe
     def ended(self) -> bool:
-        """Whether the session has ended. Ask before each part of a long response."""
+        """Whether the session has ended. Check this before each chunk of a streaming response."""
         return super().ended
 
     login = sensitive_variables()(async_unsafe(Session.login))  # Error reports must not show the ID token.
@@ -83,7 +83,7 @@ class Request(HttpRequest):
 
 
 class CurfewMiddleware:
-    """Finds out who sends a request, and renews sessions. It works with synchronous and asynchronous views."""
+    """Authenticates requests and renews sessions. It supports both synchronous and asynchronous views."""
 
     sync_capable = True
     async_capable = True
@@ -178,7 +178,7 @@ def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = 
 def login_required(
     view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
-    """A view, or a class of views, that only users who are logged in can reach. The options are of ``require``."""
+    """Restricts a view or view class to logged-in users. Takes the same options as ``require``."""
     return decorate(functools.partial(_protect, Guard.of(acr, max_age_seconds, unknown)), view)
 
 
@@ -241,7 +241,7 @@ def session_of(request: object) -> DjangoSession:
 
 @csrf_exempt  # The middleware refuses cross-site requests.
 def devices(request: Request) -> HttpResponse:
-    """The page "your devices": ``path("devices", devices)``."""
+    """The "Your devices" page: ``path("devices", devices)``."""
     return _response(run(show_devices(session_of(request).steps, request.body)))
 
 

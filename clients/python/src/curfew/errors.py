@@ -1,16 +1,16 @@
-"""The errors of this package. Each class says what to do."""
+"""This package's errors. The class of an error indicates how to handle it."""
 
 from __future__ import annotations
 
 
 class CurfewError(Exception):
-    """The base class of all errors of this package.
+    """The base class of all errors in this package.
 
     Attributes:
-        code: The reason for programs, such as ``session_revoked``; docs/reference/http-api.md lists them.
-        status: The HTTP status of the response, or the one that fits; ``None`` if no node has answered.
-        request_id: The id under which the log of the node has the request.
-        retry_after: After how many seconds a retry makes sense, if that is known.
+        code: The stable error code, such as ``session_revoked``. See docs/reference/http-api.md for the list.
+        status: The HTTP status of the response, or an equivalent one. ``None`` if no node responded.
+        request_id: The request ID, which also appears in the node's log.
+        retry_after: The number of seconds to wait before retrying, if known.
     """
 
     def __init__(
@@ -38,11 +38,11 @@ class LoginRequired(CurfewError):
 
 
 class StepUpRequired(LoginRequired):
-    """The session goes on, but the user must first verify a factor (``reauthentication_required``)."""
+    """The session is active, but the user must first verify a factor (``reauthentication_required``)."""
 
 
 class Unavailable(CurfewError):
-    """No node could answer in time. Try later; do not log out the user."""
+    """No node responded in time. Retry later, and do not log out the user."""
 
 
 class ApiKeyRefused(CurfewError):
@@ -50,13 +50,13 @@ class ApiKeyRefused(CurfewError):
 
 
 class RequestRefused(CurfewError):
-    """The request is wrong, or does not fit the present state. ``code`` and the message say why."""
+    """The request is invalid or conflicts with the current state. ``code`` and the message explain why."""
 
 
 class Refused(CurfewError):
-    """The verifier refuses a JWT.
+    """The verifier rejected a JWT.
 
-    ``code`` is ``token_invalid``, ``token_expired``, ``session_revoked``, ``session_changed`` (all with the
-    status 401) or ``verifier_stale`` (503). After ``verifier_stale``, do not log out the user: the verifier
-    cannot decide until it hears from a node again.
+    ``code`` is ``token_invalid``, ``token_expired``, ``session_revoked``, or ``session_changed`` with status 401, or
+    ``verifier_stale`` with status 503. Do not log out the user after ``verifier_stale``, because the verifier cannot
+    decide until it has caught up with a node.
     """

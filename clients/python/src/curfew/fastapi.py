@@ -1,7 +1,7 @@
 """Sessions for FastAPI.
 
-Add :class:`CurfewMiddleware` to the application. Then a handler gets the session of its request by a parameter of the
-type :data:`Session`, and the user by one of the type :data:`UserId`.
+Add :class:`CurfewMiddleware` to the application. A handler can then receive the request's session through a parameter
+of type :data:`Session`, or the user through a parameter of type :data:`UserId`.
 
 Names outside ``__all__`` are internal.
 """
@@ -50,7 +50,7 @@ def login_required(connection: HTTPConnection) -> str:
 
 
 def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> Any:
-    """A dependency that asks for a strong or a recent login: ``dependencies=[require(acr="aal2")]``."""
+    """A dependency that requires a strong or recent login: ``dependencies=[require(acr="aal2")]``."""
     guard = Guard.of(acr, max_age_seconds, unknown)
 
     async def check(connection: HTTPConnection) -> None:
@@ -60,7 +60,7 @@ def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, *
 
 
 async def devices(request: Request) -> Response:
-    """The page "your devices": ``app.add_route("/devices", devices, ["GET", "POST"])``."""
+    """The "Your devices" page: ``app.add_route("/devices", devices, ["GET", "POST"])``."""
     answer = await show_devices(session(request), await request.body())
     return Response(answer.body, answer.status, answer.headers)
 
@@ -68,6 +68,6 @@ async def devices(request: Request) -> Response:
 Session = Annotated[AsyncSession, Depends(session)]
 """The session of the request. Its ``user_id`` is ``None`` if nobody is logged in."""
 SyncSession = Annotated[BlockingSession, Depends(sync_session)]
-"""The same for a handler that is no ``async def``: its methods need no ``await``."""
+"""The session for a handler that is not an ``async def``. Its methods need no ``await``."""
 UserId = Annotated[str, Depends(login_required)]
 """The user who is logged in. Without a login, the response is 401."""

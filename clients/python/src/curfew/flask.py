@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 LOCAL_COOKIE = "curfew_session"
-"""The name of the cookie on ``http://localhost``, where Flask has a cookie ``session`` of its own."""
+"""The cookie name on ``http://localhost``, chosen to avoid Flask's own ``session`` cookie."""
 __all__ = ["Curfew", "Session", "devices", "login_required"]
 _WRAPPED: weakref.WeakSet[Any] = weakref.WeakSet()
 """The functions that ``login_required`` has wrapped."""
@@ -209,7 +209,7 @@ def login_required(
 def login_required(
     view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
-    """A view that only users who are logged in can reach. Put it below ``@app.route``. Options are of ``require``."""
+    """Restricts a view to logged-in users. Put it below ``@app.route``. Takes the same options as ``require``."""
     guard = Guard.of(acr, max_age_seconds, unknown)
 
     def protect(view: Callable[P, T]) -> Callable[P, T]:
@@ -232,7 +232,7 @@ def login_required(
 
 
 def devices() -> Response:
-    """The page "your devices": ``app.add_url_rule("/devices", view_func=devices, methods=["GET", "POST"])``."""
+    """The "Your devices" page: ``app.add_url_rule("/devices", view_func=devices, methods=["GET", "POST"])``."""
     return _response(run(show_devices(_session().steps, request.stream.read(BODY_MAX))))
 
 

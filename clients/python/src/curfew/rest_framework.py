@@ -53,7 +53,7 @@ class CurfewAuthentication(BaseAuthentication):
     """Makes ``request.user`` the user of the session, and ``request.auth`` the session."""
 
     def authenticate(self, request: Request) -> tuple[Any, DjangoSession] | None:
-        """Returns ``None`` if nobody is logged in, so that open views and other classes go on."""
+        """Returns ``None`` if nobody is logged in, so that public views and other authentication classes still run."""
         session = session_of(request)
         if session.user_id is None:
             return None
@@ -63,7 +63,7 @@ class CurfewAuthentication(BaseAuthentication):
         return user, session
 
     def get_user(self, session: DjangoSession) -> Any:
-        """The object for ``request.user``. ``None`` refuses the request."""
+        """Returns the object for ``request.user``, or ``None`` to reject the request."""
         return CurfewUser(str(session.user_id), session.claims or {})
 
     def authenticate_header(self, request: Request) -> str:
@@ -73,10 +73,10 @@ class CurfewAuthentication(BaseAuthentication):
 
 
 class DjangoUserAuthentication(CurfewAuthentication):
-    """The same with the user model of Django."""
+    """Like :class:`CurfewAuthentication`, but loads the user from Django's user model."""
 
     user_field = "pk"
-    """The field that has the id which you pass to ``login``."""
+    """The model field that contains the ID you pass to ``login``."""
 
     def get_user(self, session: DjangoSession) -> Any:
         """The row of the user."""
@@ -89,7 +89,7 @@ class DjangoUserAuthentication(CurfewAuthentication):
 def require(
     *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> type[BasePermission]:
-    """A permission that asks for a strong or a recent login: ``permission_classes = [require(acr="aal2")]``."""
+    """A permission that requires a strong or recent login: ``permission_classes = [require(acr="aal2")]``."""
     return type("StepUp", (_Permission,), {"guard": Guard.of(acr, max_age_seconds, unknown)})
 
 

@@ -33,23 +33,24 @@ _CREATE_KEY = (
 
 
 class SettingsOptions(TypedDict, total=False):
-    """What you can set. The environment or a default stands in for what is absent or ``None``."""
+    """The available settings. A setting that is omitted or ``None`` comes from the environment or a default."""
 
     nodes: str | Iterable[str] | None
-    """The URLs of the nodes. Else ``CURFEW_URL``, else ``http://127.0.0.1:7400``."""
+    """The node URLs. Default: ``CURFEW_URL``, or ``http://127.0.0.1:7400`` if it is unset."""
     api_key: str | None
-    """Else ``CURFEW_API_KEY``, else the content of the file ``CURFEW_KEY_FILE``."""
+    """The API key. Default: ``CURFEW_API_KEY``, or the contents of the file in ``CURFEW_KEY_FILE``."""
     issuer: str | None
-    """The issuer of the JWTs. Else ``CURFEW_ISSUER``, else what a node says."""
+    """The issuer of the JWTs. Default: ``CURFEW_ISSUER``, or the issuer that a node reports."""
     audience: str | None
-    """The name that a JWT must have in ``aud``. Else ``CURFEW_AUDIENCE``, else ``curfew``."""
+    """The name that a JWT's ``aud`` claim must contain. Default: ``CURFEW_AUDIENCE``, or ``curfew`` if it is unset."""
     leeway_seconds: int
     """How long after its ``exp`` a JWT is accepted: 0 to 10, by default 5."""
     timeout: float
-    """The most seconds that a call may take, over all nodes. By default 10."""
+    """The timeout for an entire call across all nodes, in seconds. Default: 10."""
     ca: str | None
-    """Certificates (PEM) that an ``https`` node may have been signed by, instead of those of the system.
-    Else the content of the file ``CURFEW_CA_FILE``."""
+    """CA certificates (PEM) to trust for ``https`` nodes instead of the system's CAs.
+    Default: the contents of the file in ``CURFEW_CA_FILE``.
+    """
 
 
 @dataclass(frozen=True)

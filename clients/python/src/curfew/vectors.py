@@ -1,6 +1,6 @@
 """Runs the test vectors of verifier/docs/feed-protocol.md: ``python -m curfew.vectors DIR``.
 
-Each story runs twice: with the texts of the stream as they are, and byte by byte.
+Each scenario runs twice: once with the stream's chunks intact, and once byte by byte.
 
 Only the command is public. The names in this module are internal.
 """
@@ -27,7 +27,7 @@ WHOLE = 1 << 30
 
 
 class Story:
-    """A verifier in a story. Its clocks show what the present step says."""
+    """A verifier that runs through one scenario. The current step sets its clocks."""
 
     def __init__(self, story: dict[str, Any], piece: int) -> None:
         settings = story["settings"]
@@ -108,7 +108,7 @@ def _words(due: Due) -> set[str]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs all stories of a folder; returns 1 if one failed."""
+    """Runs all scenarios in a directory. Returns 1 if any of them fails."""
     if len(arguments) != 1:
         print("usage: python -m curfew.vectors DIR", file=sys.stderr)
         return 2

@@ -7,7 +7,7 @@ from typing import Any
 
 
 class VerifiedSession:
-    """The session that an accepted JWT names.
+    """The session of an accepted JWT.
 
     Attributes:
         user_id: The user.
@@ -25,7 +25,7 @@ class VerifiedSession:
 
     @property
     def claims(self) -> dict[str, Any]:
-        """All claims of the JWT. The dict is yours: a change to it changes nothing else."""
+        """All claims of the JWT. The dict is a copy, so you can modify it safely."""
         if self._own_claims is None:
             self._own_claims = _copy(self._claims)
         return self._own_claims

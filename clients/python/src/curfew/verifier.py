@@ -1,4 +1,4 @@
-"""Verifies JWTs in the process, and refuses those of revoked sessions.
+"""Verifies JWTs in process and rejects those of revoked sessions.
 
 Internal, except for :class:`Verifier` and :class:`VerifierStatus`.
 """
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class VerifierStatus:
-    """What a verifier knows at a moment."""
+    """A snapshot of a verifier's state."""
 
     fresh: bool
     """Whether it accepts JWTs now."""
@@ -40,15 +40,15 @@ class VerifierStatus:
     revocations: int
     """How many revocations it remembers."""
     trouble: str | None
-    """Why it left the last node, while it follows none."""
+    """Why it disconnected from the last node, while it is not following any."""
 
 
 class Verifier:
     """Verifies JWTs in memory, and follows the revocations of the cluster in the background.
 
-    It begins to follow at once, and never keeps the process alive by itself. All threads and event loops of a process
-    can share one verifier. After a fork, the child follows by itself, and refuses all JWTs as ``verifier_stale`` until
-    a node has answered it.
+    The verifier starts following immediately and never keeps the process alive. All threads and event loops in a
+    process can share one verifier. After a fork, the child reconnects automatically and rejects all JWTs as
+    ``verifier_stale`` until a node has responded.
 
     The options are those of :class:`~curfew.SettingsOptions`. The API key needs the scope ``revocations:read``.
 
@@ -84,10 +84,10 @@ class Verifier:
         """Checks a JWT without a request to a node.
 
         Returns:
-            The session that the JWT names.
+            The JWT's session.
 
         Raises:
-            Refused: ``code`` says why. Answer with ``status``: 401, or 503 while the verifier is not up to date.
+            Refused: ``code`` gives the reason. Respond with ``status``: 401, or 503 while the verifier is stale.
         """
         following = self._own()
         feed = following.feed
@@ -103,9 +103,9 @@ class Verifier:
     def watch(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
         """Calls ``callback`` once when the session is revoked, for example to close a WebSocket.
 
-        The callback gets the code: ``session_revoked``, or ``token_invalid`` if the session may go on with a new JWT,
-        because the key of this JWT was withdrawn. It runs in a thread of the verifier, so it must return soon. An event
-        loop is reached by ``loop.call_soon_threadsafe``. The end of the session's lifetime does not count.
+        The callback receives the code: ``session_revoked``, or ``token_invalid`` if the JWT's key was withdrawn and the
+        session can continue with a new JWT. It runs on one of the verifier's threads, so it must return quickly. Use
+        ``loop.call_soon_threadsafe`` to reach an event loop. The callback is not called when the session expires.
 
         Returns:
             A function that ends the watch.
@@ -118,8 +118,8 @@ class Verifier:
         """Waits until the verifier accepts JWTs.
 
         Raises:
-            Unavailable: It does not after ``timeout`` seconds. The message says why.
-            ApiKeyRefused: All nodes refuse the API key.
+            Unavailable: The verifier is not ready after ``timeout`` seconds. The message explains why.
+            ApiKeyRefused: All nodes rejected the API key.
         """
         if not _process.is_uwsgi_master():
             self._wait_until_ready(self._feed, timeout)
@@ -163,7 +163,7 @@ class Verifier:
         )
 
     def close(self) -> None:
-        """Stops following, and ends the watches without a call. Soon every JWT is refused as ``verifier_stale``."""
+        """Stops following and cancels all watches silently. Every JWT is soon rejected as ``verifier_stale``."""
         self._is_closed = True
         self._following.get().close()
 
@@ -176,7 +176,7 @@ class Verifier:
         self.close()
 
     def _continue_in_child(self) -> None:
-        """Begins anew after a fork: the threads are gone, and any lock may be held for ever."""
+        """Restarts after a fork, because the threads are gone and any lock may be held forever."""
         for inherited in self._following.made():
             inherited.abandon()
         if self._starts_at_once and not self._is_closed and _process.may_start_threads_at_fork():

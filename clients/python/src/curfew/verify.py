@@ -1,6 +1,6 @@
-"""Prints a verdict on each JWT: ``python -m curfew.verify < jwts.txt``.
+"""Verifies JWTs from the command line: ``python -m curfew.verify < jwts.txt``.
 
-It reads a JWT from each line of the standard input, and prints ``accepted`` or the code of the refusal, such as
+It reads a JWT from each line of the standard input, and prints ``accepted`` or the error code, such as
 ``session_revoked``. The settings come from the environment: ``CURFEW_URL``, ``CURFEW_API_KEY`` and so on.
 
 Only the command is public. The names in this module are internal.

@@ -1,5 +1,5 @@
-//! What happened to one verifier, and the sum for many. Times are those of the machine's monotonic
-//! clock, which all processes share.
+//! The event history of one verifier, and totals for many. Timestamps come from the machine's
+//! monotonic clock, which all processes share.
 
 use curfew_verifier::Fact;
 use serde::{Deserialize, Serialize};

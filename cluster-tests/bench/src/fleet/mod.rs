@@ -1,9 +1,9 @@
-//! Thousands of verifiers of the library, which report when they change their node or become stale.
-//! `curfew bench revocation` reports neither time.
+//! Runs thousands of library verifiers that report when they switch nodes or become stale, neither
+//! of which `curfew bench revocation` reports.
 //!
-//! A verifier has two connections, so one process would reach its limit of open files. Each process
-//! is the driver with the argument [`PROCESS_ARGUMENT`]. It reads lines of JSON: first its settings,
-//! then requests for a census. It answers each request with one line.
+//! Each verifier has two connections, so a single process would reach its open file limit. The
+//! driver therefore starts copies of itself with [`PROCESS_ARGUMENT`]. Each copy reads JSON lines,
+//! first its settings and then census requests, and responds to each request with one line.
 
 mod history;
 mod process;

@@ -1,4 +1,4 @@
-//! One process with verifiers.
+//! One of the processes that run the verifiers.
 
 use super::history::{Census, History, Kill};
 use crate::program::allow_many_files;
@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 /// The pause between the starts of two verifiers. Services do not all start at once.
 const START_PAUSE: Duration = Duration::from_millis(10);
-/// The open files that a process needs beside the two connections of each verifier.
+/// The open files that a process needs in addition to two connections per verifier.
 const FILES_BESIDE: u64 = 64;
 
 /// The settings of each process.

@@ -1,5 +1,5 @@
-//! Finds out on which file system a directory is. In memory a sync costs nothing, so figures
-//! measured there would be useless.
+//! Detects the file system of a directory. Syncs are free on an in-memory file system, so results
+//! measured there would be meaningless.
 
 use rustix::fs::statfs;
 use std::path::Path;

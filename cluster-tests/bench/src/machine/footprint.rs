@@ -1,4 +1,4 @@
-//! What the data directory of a running node takes on the disk.
+//! Measures the disk usage of a running node's data directory.
 
 use cluster_tests::cluster::metric_value;
 use std::collections::BTreeMap;

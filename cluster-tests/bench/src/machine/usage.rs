@@ -1,5 +1,4 @@
-//! Reads from `/proc` how much memory and processor time was used. Other systems than Linux give
-//! `None`.
+//! Reads memory and CPU usage from `/proc`. Returns `None` on systems other than Linux.
 
 use cluster_tests::clock::park;
 use std::fs::read_to_string;
@@ -80,8 +79,8 @@ impl MachineTicks {
 }
 
 fn process_ticks(stat: &str) -> Option<u64> {
-    // The name of the program is in brackets, and may itself contain brackets and spaces. After it,
-    // `utime` is the 12th word and `stime` the 13th.
+    // The command name is in parentheses, and may itself contain parentheses and spaces. After it,
+    // `utime` is the 12th field and `stime` is the 13th.
     let (_, rest) = stat.rsplit_once(')')?;
     let words = rest.split_whitespace().skip(11).take(2);
     words.map(|it| it.parse::<u64>().ok()).sum()

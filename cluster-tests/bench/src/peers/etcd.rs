@@ -1,5 +1,5 @@
-//! Runs three etcd nodes with their default settings, and makes requests for their JSON gateway. So
-//! etcd writes as durably as Curfew, and also answers over HTTP.
+//! Runs three etcd nodes with default settings and builds requests for their JSON gateway, so that
+//! etcd writes as durably as Curfew and also responds over HTTP.
 
 use crate::NoFigure;
 use crate::program::{self, Program};

@@ -1,9 +1,8 @@
-//! Bare sockets, the peer of the verifiers. One thread for each node writes as many bytes as a
-//! revocation has to its share of the sockets, and other threads read them. There is no HTTP, no
-//! heartbeat and no JWT.
+//! Bare sockets, the baseline for verifiers. One thread per node writes a revocation-sized message
+//! to its share of the sockets, and other threads read them. There is no HTTP, heartbeat, or JWT.
 //!
-//! The time counts from the signal to the writers. Curfew's time counts from the acknowledgement,
-//! when the nodes may have begun to send. So the ratio is slightly in Curfew's favour.
+//! The baseline is timed from the signal to the writers. Curfew is timed from the acknowledgement,
+//! when the nodes may already be sending, so the ratio slightly favors Curfew.
 
 use crate::readable::ReadableSockets;
 use crate::revocations::Delays;

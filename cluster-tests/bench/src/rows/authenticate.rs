@@ -1,5 +1,5 @@
-//! Authenticates at one node with many sessions. The peer is a server that only handles HTTP and
-//! JSON. Both get the same requests, and answer with as many bytes.
+//! Measures `authenticate` on one node with many sessions. The peer is a server that only handles
+//! HTTP and JSON. Both receive the same requests and return responses of the same size.
 
 use super::CLIENTS;
 use crate::NoFigure;

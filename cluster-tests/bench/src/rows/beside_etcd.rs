@@ -1,5 +1,5 @@
-//! Three nodes beside three nodes of etcd. On both sides, writes go to the leader and reads to a
-//! follower. Each row has new clusters.
+//! Compares three nodes with three etcd nodes. On both sides, writes go to the leader and reads go
+//! to a follower. Each row uses new clusters.
 
 use super::CLIENTS;
 use crate::line::{Line, Unit};

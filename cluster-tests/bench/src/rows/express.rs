@@ -1,5 +1,5 @@
-//! The pages of an Express application with Passport, whose sessions are at a follower of three nodes.
-//! The peer is the same application on one Redis that syncs every write.
+//! Measures an Express application with Passport that stores its sessions through a follower in a
+//! three-node cluster. The peer is the same application on one Redis server that syncs every write.
 
 use super::CLIENTS;
 use crate::line::{Line, Unit};

@@ -1,5 +1,5 @@
-//! The time from a provider's logout token, sent to a follower, until the feed of each node has the
-//! revocation. A node refuses a session before its feed names it.
+//! The time from sending an identity provider's logout token to a follower until every node's feed
+//! contains the revocation. A node rejects a session before its feed reports it.
 
 use crate::NoFigure;
 use crate::line::{Line, Unit};

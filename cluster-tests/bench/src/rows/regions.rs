@@ -1,5 +1,6 @@
-//! Three nodes far apart. A relay in front of each delays what the others send to it, and its responses.
-//! The figures stand beside the time that the distance alone takes.
+//! Simulates three geographically distant nodes. A relay in front of each node delays the traffic
+//! from the other nodes and the responses to it. Results are shown alongside the network latency
+//! alone.
 
 use crate::NoFigure;
 use crate::line::{Line, Unit};

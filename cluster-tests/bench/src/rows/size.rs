@@ -1,4 +1,4 @@
-//! What many sessions cost one node: memory, and the time of a restart.
+//! Measures the memory usage and restart time of one node with many sessions.
 
 use crate::NoFigure;
 use crate::full_node::{FullNode, idle_memory_bytes};

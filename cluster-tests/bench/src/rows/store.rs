@@ -1,5 +1,6 @@
-//! The session store of a web framework, at a follower of three nodes. The peer is one Redis that
-//! syncs every write. For one line it gets two replicas, and each write waits for one of them.
+//! Measures a web framework's session store against a follower in a three-node cluster. The peer is
+//! one Redis server that syncs every write. For one line, Redis has two replicas and each write
+//! waits for one of them.
 
 use super::CLIENTS;
 use crate::line::{Line, Unit};

@@ -1,5 +1,5 @@
-//! The time from the acknowledgement of a revocation until the last of many verifiers refuses the
-//! session. `curfew bench revocation` measures it. The peer is as many bare sockets.
+//! The time from the acknowledgement of a revocation until the last of many verifiers rejects the
+//! session, as measured by `curfew bench revocation`. The peer is the same number of bare sockets.
 
 use crate::line::{Line, Unit};
 use crate::nodes::Nodes;

@@ -1,4 +1,4 @@
-//! The connections of one client of the load to one node, in both protocols.
+//! A load client's HTTP and Redis connections to one node.
 
 use crate::nodes;
 use cluster_tests::cluster::TestCluster;

@@ -1,4 +1,4 @@
-//! What the threads of a soak share: its clock, the state of the nodes, and the counts.
+//! State shared by the soak test's threads: the clock, the state of the nodes, and the counters.
 
 use super::options::SECOND_US;
 use crate::progress::ProgressPrinter;

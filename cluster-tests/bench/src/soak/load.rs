@@ -1,5 +1,5 @@
-//! The load of web applications, at a steady pace. Each client has a fixed number of places for
-//! sessions, so the stored bytes stay the same. Each request goes to a random node.
+//! Generates a steady web application load. Each client has a fixed number of session slots, so the
+//! amount of stored data stays constant. Each request goes to a random node.
 
 use super::SoakOptions;
 use super::connection::{Connections, RequestError};

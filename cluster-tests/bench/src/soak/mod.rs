@@ -1,13 +1,13 @@
-//! The soak: three nodes work under a steady load for a long time, while keys are rotated and nodes
-//! are killed. It shows whether anything grows, and whether the cluster keeps what it has
-//! acknowledged.
+//! The soak test: three nodes run under steady load for a long time while keys are rotated and
+//! nodes are killed. It shows whether resource usage grows and whether the cluster retains every
+//! acknowledged write.
 //!
-//! `scripts/soak` builds and starts this; `examples/soak.rs` has its `main`.
+//! `scripts/soak` builds and starts it. Its `main` is in `examples/soak.rs`.
 //!
-//! - `load` chooses the requests, `session` sends and checks them. `faults` rotates and kills.
-//!   `witnesses` checks sessions that outlive the run.
-//! - `samples` measures the nodes. `bounds` says how large a figure may be, and `trend` whether it
-//!   grows. `report` has the results.
+//! - `load` chooses requests, and `session` sends and checks them. `faults` rotates keys and kills
+//!   nodes. `witnesses` checks sessions that outlive the run.
+//! - `samples` measures the nodes. `bounds` limits each measurement, `trend` detects growth, and
+//!   `report` contains the results.
 
 mod bounds;
 mod connection;
@@ -193,7 +193,7 @@ fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
     }
 }
 
-/// The response if it has this status, else what has happened instead.
+/// Returns the response if it has this status, or otherwise describes what happened instead.
 fn expect_status(status: u16, answer: Result<HttpAnswer, NoAnswer>) -> Result<HttpAnswer, String> {
     match answer {
         Ok(answer) if answer.status == status => Ok(answer),

@@ -1,4 +1,4 @@
-//! Measures what each node uses.
+//! Measures each node's resource usage.
 
 use super::bounds::bound_mb;
 use super::journal::Journal;
@@ -108,7 +108,7 @@ pub struct NodeSample {
     pub figures: BTreeMap<Figure, f64>,
 }
 
-/// A figure beside its bound.
+/// A measurement and its upper bound.
 #[derive(Debug, Serialize)]
 pub(super) struct Usage {
     pub(super) figure: Figure,

@@ -1,4 +1,4 @@
-//! One session of the load: its requests, and what the cluster must respond.
+//! One session in the load: its requests and the expected responses.
 
 use super::connection::{Connections, RequestError};
 use super::options::SECOND_US;

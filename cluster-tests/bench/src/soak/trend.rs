@@ -1,8 +1,8 @@
-//! Decides whether a figure grows.
+//! Detects whether a measurement grows over time.
 //!
-//! Snapshots and restarts make a saw-tooth of most figures. So the samples are cut into windows, and
-//! each window counts with its median. The slope is the median of the slopes between all pairs of
-//! windows (the Theil-Sen estimator).
+//! Snapshots and restarts give most measurements a sawtooth shape, so the samples are split into
+//! windows that are each represented by their median. The slope is the median of the slopes between
+//! all pairs of windows (the Theil-Sen estimator).
 
 use crate::spread::RoundSpread;
 use serde::Serialize;

@@ -1,5 +1,5 @@
-//! Sessions that outlive the run, and the verifiers that check them. Every second one is revoked. At
-//! the end, each node must accept the others and refuse these.
+//! Sessions that outlive the run, and the verifiers that check them. Every other session is
+//! revoked. At the end, each node must reject the revoked sessions and accept the rest.
 
 use super::journal::{Journal, retry};
 use super::{NODES, SoakOptions, expect_status};

@@ -1,4 +1,4 @@
-//! A browser as far as an application with sessions sees one: it keeps cookies.
+//! A minimal browser that stores cookies, which is all that an application's sessions need.
 
 use cluster_tests::http::{answer_of, http_client};
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
-//! The applications, and the ways in which they reach the cluster.
+//! The applications and how each one connects to the cluster.
 
 use super::programs::Runtime;
 use super::{Application, Route};
 
-/// Each application with one address, then with the set-up that survives the loss of a node.
+/// Each application with a single address, and then with the setup that survives a node failure.
 pub(super) const ALL: &[Application] = &[
     EXPRESS,
     EXPRESS.by(super::NODE_REDIS),
@@ -60,7 +60,7 @@ pub(super) const ALL: &[Application] = &[
     GORILLA.by(Route::HaProxy),
 ];
 
-// `scripts/install-tools` installs the packages of these two, because stories run them.
+// `scripts/install-tools` installs the packages for these two, because cluster tests run them.
 pub(super) const EXPRESS: Application = Application {
     gives_jwts: true,
     keeps_visitors_out: true,

@@ -1,4 +1,4 @@
-//! Puts the two Express applications of the pages into a folder, for a story that starts them itself.
+//! Writes the manual's two Express applications to a directory, for tests that start them directly.
 
 use super::{Route, installed, programs, read};
 use crate::page::code;

@@ -1,4 +1,4 @@
-//! What a user, an administrator and a late request do to the sessions of an application.
+//! Tests how a user, an administrator, and a late save affect an application's sessions.
 
 use super::Application;
 use super::browser::CookieBrowser;
@@ -228,7 +228,8 @@ impl Journey<'_> {
         let (mut late, before, began_us) = (browser.clone(), sent(), clock::now_us());
         thread::scope(|scope| {
             let saved = scope.spawn(|| {
-                // The session ends during the request, so Django answers 400, and a RENAME fails.
+                // The session is revoked during the request, so Django returns 400 and a RENAME
+                // fails.
                 let _ = late.open(&format!("{}={late_ms}", page.path));
                 late
             });
@@ -266,8 +267,8 @@ impl Journey<'_> {
         }
     }
 
-    /// Revokes the one session of the user, as an administrator does: at another node than the one
-    /// that the application uses.
+    /// Revokes the user's only session as an administrator would, through a node that the
+    /// application does not use.
     fn revoke(&self) -> Result<(), String> {
         let said = self.curfew(2, &["revoke", "--user", self.user])?;
         expect(&said, "1 session revoked", "the revocation")
@@ -327,7 +328,7 @@ pub(super) fn count(page: &str) -> u64 {
     number.and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
-/// Checks that a text has these words, at its end or before a space.
+/// Checks that a string contains these words, either at its end or followed by a space.
 fn expect(text: &str, words: &str, when: &str) -> Result<(), String> {
     let is_there = text.trim_end().ends_with(words) || text.contains(&format!("{words} "));
     is_there

@@ -1,5 +1,5 @@
-//! Runs the applications of `docs/use/redis-clients.md`. Each is written as the users of its
-//! framework write theirs, and keeps its sessions in Curfew.
+//! Runs the applications from `docs/use/redis-clients.md`. Each one is idiomatic for its framework
+//! and stores its sessions in Curfew.
 
 mod browser;
 mod catalog;
@@ -25,7 +25,7 @@ const PAGE: &str = "redis-clients.md";
 /// The fields in which applications without a login library keep the user.
 const USER_FIELDS: &[&str] = &["userId", "user_id"];
 
-// The set-ups of the page that ask the Sentinels.
+// The manual's setups that use Sentinel.
 const NODE_REDIS: Route = Route::Sentinels(&[("Express", "js")]);
 const IOREDIS: Route = Route::Sentinels(&[("With ioredis", "js")]);
 const KOA: Route = Route::Sentinels(&[("With ioredis", "js"), ("Koa", "js")]);
@@ -150,7 +150,7 @@ struct Application {
     runtime: Runtime,
     /// The folder of its packages, in `target/applications`.
     packages_folder: &'static str,
-    /// A text in the file, and the text that this application has in its place.
+    /// A string in the source file, and its replacement for this application.
     replaces: Option<(&'static str, &'static str)>,
     route: Route,
     /// Is added to the path of the login.

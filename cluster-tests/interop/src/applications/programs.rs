@@ -15,7 +15,7 @@ use std::process::Command;
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../applications");
 /// Debian packages PHP libraries in this folder.
 const PHP_LIBRARIES: &str = "/usr/share/php";
-/// The comments around the lines of a source file that a set-up of the page replaces.
+/// The comments that mark the source lines to replace with a setup from the manual.
 const STORE_BEGIN: &str = "store: begin";
 const STORE_END: &str = "store: end";
 /// The port of the Sentinels on the page.
@@ -56,7 +56,7 @@ pub(super) fn command(
     Ok(command)
 }
 
-/// The source text of an application, with the set-up of its route.
+/// Returns an application's source code with the setup for its route.
 fn program(start: &ApplicationStart<'_>) -> String {
     let application = start.application;
     let mut text = read(&source(application.file));
@@ -81,7 +81,7 @@ pub(super) fn with_store(text: &str, set_up: &str) -> String {
     format!("{before}\n{set_up}{after}")
 }
 
-/// These blocks of the page, one after the other.
+/// Concatenates these code blocks from the manual.
 pub(super) fn set_up(blocks: &[(&str, &str)]) -> String {
     let block = |(heading, language): &(&str, &str)| code(PAGE, heading, language);
     blocks.iter().map(block).collect()
@@ -114,7 +114,7 @@ fn node(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, Example
             .current_dir(folder);
         fetched(&mut install)
     })?;
-    // Node.js looks for packages beside the program.
+    // Node.js looks for packages next to the script.
     let link = start.folder.join("node_modules");
     if !link.exists() {
         std::os::unix::fs::symlink(folder.join("node_modules"), link)
@@ -157,7 +157,7 @@ fn php(
     let shown = session_settings(start).replace("cfk_...", &start.api_key);
     let production = "display_errors = 0\nlog_errors = 1\nerror_reporting = E_ALL & ~E_DEPRECATED";
     let ini = format!("{shown}{production}\n{settings}\n");
-    // A server of its own for each request at the same time.
+    // Concurrent requests each need a separate server process.
     let mut command = Command::new(php);
     command
         .arg("-c")
@@ -192,7 +192,7 @@ fn puma(listen: SocketAddr, libraries: &str) -> Result<Command, ExampleResult> {
     Ok(command)
 }
 
-/// Builds a Go program with the packages of Debian if they are there, else with fetched ones.
+/// Builds a Go program using Debian's packages if they are installed, or downloaded ones otherwise.
 fn go(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, ExampleResult> {
     let go = installed("go")?;
     let program = start.folder.join("application");

@@ -1,4 +1,4 @@
-//! Starts and ends the server of an application.
+//! Starts and stops an application's server.
 
 use super::browser::CookieBrowser;
 use super::{Application, Route, programs, read};

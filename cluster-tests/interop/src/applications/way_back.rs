@@ -1,4 +1,4 @@
-//! Takes the sessions of an application from Curfew back into Redis.
+//! Migrates an application's sessions from Curfew back to Redis.
 
 use super::catalog::EXPRESS;
 use super::programs::{python, source};

@@ -1,13 +1,13 @@
-//! An application loses its node. No user is logged out, and the pages go on.
+//! An application loses its node. No user is logged out, and pages keep working.
 //!
-//! Express and Django have the set-ups of `docs/use/redis-clients.md`, which ask the Sentinels.
+//! Express and Django use the Sentinel setups from `docs/use/redis-clients.md`.
 //!
-//! 1. A user logs in to each. The browser reloads and saves every 100 ms.
-//! 2. The node that serves both is the leader. It is restarted, killed, paused, and cut off.
-//! 3. Each page shows the user, and has the save of the page before. Only at the cut may a page fail.
-//! 4. A revocation logs both users out, so the test would have noticed a logout.
+//! 1. A user logs in to each application. The browser reloads and saves every 100 ms.
+//! 2. The node that serves both is the leader. It is restarted, killed, paused, and partitioned.
+//! 3. Every page shows the user and the previous page's save. Only the partition may cause errors.
+//! 4. A revocation logs both users out, which proves that the test can detect a logout.
 //!
-//! `scripts/interop failover` also measures the time, and runs the other frameworks.
+//! `scripts/interop failover` also measures the failover time and runs the other frameworks.
 
 use cluster_interop::{ExampleResult, applications};
 use cluster_tests::cluster::TestCluster;

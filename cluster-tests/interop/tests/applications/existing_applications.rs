@@ -1,14 +1,14 @@
-//! Applications that keep their sessions in Redis change one address, and then Curfew has them.
+//! Applications that store their sessions in Redis move to Curfew by changing one address.
 //!
-//! Express with Passport and Django run as their users run them, with the packages from npm and PyPI
-//! that `scripts/install-tools` installs. For each of them:
+//! Express with Passport and Django run unmodified, with the npm and PyPI packages that
+//! `scripts/install-tools` installs. For each application:
 //!
-//! 1. A visitor has a session, and logs in.
-//! 2. An administrator revokes the sessions of the user at another node. The next page shows nobody.
-//!    The same browser can log in again at once.
-//! 3. A request reads its session. The session is revoked. The request saves it, and the login does
-//!    not come back, also if another page was opened in between. The same holds after a logout.
-//! 4. The user logs out. A copy of the old cookie is worth nothing.
+//! 1. A visitor gets an anonymous session and logs in.
+//! 2. An administrator revokes the user's sessions through another node. The next page shows no
+//!    user, and the same browser can log in again immediately.
+//! 3. A request reads its session, the session is revoked, and the request saves it. The login is
+//!    not restored, even if another page was opened in between. The same holds after a logout.
+//! 4. The user logs out, and a copy of the old cookie no longer works.
 
 use cluster_interop::{ExampleResult, applications};
 use cluster_tests::cluster::TestCluster;

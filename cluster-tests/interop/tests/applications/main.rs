@@ -1,4 +1,4 @@
-//! Stories with programs in Node and Python. `scripts/interop stories` runs them.
+//! Cluster tests with Node.js and Python applications. Run them with `scripts/interop stories`.
 
 mod applications_lose_their_node;
 mod existing_applications;

@@ -1,14 +1,14 @@
-//! G3: the verifier of the Python package in `clients/python`.
+//! G3: the verifier in the Python SDK (`clients/python`).
 //!
 //! 1. It passes the test vectors.
-//! 2. It follows a cluster of three nodes, and accepts the JWTs of three sessions.
-//! 3. One session is revoked. A question that begins later than `max_staleness` after the
-//!    acknowledgement never gets the answer "accepted". Soon the answer is "session_revoked".
-//! 4. The leader is killed and restarted, and then the next leader too. While each is down, a
-//!    session is revoked, with the same result. In between the verifier may be stale, and recovers.
-//! 5. The JWT of a session that was not revoked is accepted in the end.
-//! 6. A node is removed. Its process runs on, but is never fresh again. A verifier that begins
-//!    there goes on at another node.
+//! 2. It follows a three-node cluster and accepts the JWTs of three sessions.
+//! 3. One session is revoked. A check that starts more than `max_staleness` after the
+//!    acknowledgement never returns "accepted", and checks soon return "session_revoked".
+//! 4. The leader is killed and restarted, and then so is the next leader. While each is down, a
+//!    session is revoked, with the same result. The verifier may be stale in between, but recovers.
+//! 5. The JWT of a session that was not revoked is still accepted at the end.
+//! 6. A node is removed. Its process keeps running but never becomes fresh again. A verifier that
+//!    starts on that node fails over to another one.
 
 use cluster_tests::binary;
 use cluster_tests::client::{RecordingClient, StartedSession};

@@ -3,12 +3,12 @@
 //!
 //! 1. Machine 1 serves with `--tls --redis`, and invites. Machines 2 and 3 join without a flag.
 //! 2. `curfew applications add shop` prints no warning. Its two files are copied to machine 4.
-//! 3. Machine 4 runs two applications with these files alone: one keeps its sessions by the Redis
-//!    protocol, the other uses the package. Ada logs in to both.
+//! 3. Machine 4 runs two applications with these files alone: one stores its sessions through the
+//!    Redis-compatible endpoint, and the other uses the SDK. Ada logs in to both.
 //! 4. Each node in turn is killed. Ada stays logged in, also after a restart of the applications.
 //!    Another user logs in, and a revocation ends that login. The node starts again without flags.
 //! 5. A revocation logs Ada out.
-//! 6. Neither the API key nor a user id went in the clear over the cable of machine 1.
+//! 6. Neither the API key nor a user id crossed machine 1's network link unencrypted.
 
 use cluster_interop::ExampleResult;
 use cluster_interop::applications::install_express;
@@ -19,7 +19,7 @@ use cluster_tests::machines::{invitation, said, voters};
 use std::path::Path;
 
 const APPLICATIONS: u64 = 4;
-/// The user of the program in `docs/use/node.md`.
+/// The user in the example in `docs/use/node.md`.
 const ADA: &str = "ada";
 /// The address of the application that uses the Redis protocol.
 const BY_REDIS: &str = "http://localhost:8081";

@@ -1,18 +1,20 @@
-//! The search, the addresses and the policy of the console. Skipped if `chromium` or `chromedriver`
-//! is not installed.
+//! The console's search, URLs, and policy editor. Skipped if `chromium` or `chromedriver` is not
+//! installed.
 //!
-//! 1. The search finds a session by its id, token, JWT and address. No credential gets into the URL.
-//!    It tells an unknown user from one without an active session.
-//! 2. A dialog and a filter are in the URL: Back, Forward and a reload keep them.
-//! 3. A view stays on the screen until the next one has loaded. An hour's plot survives a reload.
-//! 4. The policy has units, shows errors beside their fields, warns before changes are lost, and
-//!    says what a change does.
-//! 5. A new API key gets the scopes of its purpose.
-//! 6. The reader adds two applications that share their users, and is warned of an earlier key. The
-//!    logout of a user names the application. An application goes only after its key.
-//! 7. A user id stays text in the address and in requests. Dots as another id ask no route.
-//! 8. A webhook stands below the applications, until it is removed.
-//! 9. A second tab is signed in too. It signs out, and the first one follows.
+//! 1. The search finds a session by its ID, token, JWT, or address, and never puts a credential in
+//!    the URL. It distinguishes an unknown user from one without an active session.
+//! 2. Dialogs and filters are stored in the URL, so Back, Forward, and a reload preserve them.
+//! 3. A view stays on the screen until the next one has loaded. The hourly chart survives a reload.
+//! 4. The policy editor shows units and inline errors, warns about unsaved changes, and explains
+//!    the effect of a change.
+//! 5. A new API key gets the scopes for its purpose.
+//! 6. The operator adds two applications that share their users, and is warned about an earlier
+//!    key. Logging out a user identifies the application. An application can be removed only after
+//!    its key.
+//! 7. A user ID is treated as plain text in URLs and requests. Other IDs that consist of dots cause
+//!    no request.
+//! 8. A webhook is listed below the applications until it is removed.
+//! 9. A second tab is also signed in. Signing out there signs out the first tab.
 
 use super::console::{ENTER, ESCAPE, SELECT_ALL, choose, close, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;

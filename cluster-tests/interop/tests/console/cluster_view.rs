@@ -1,14 +1,14 @@
-//! What the console shows of the cluster, and the receipt of a revocation while it arrives.
+//! The console's view of the cluster, and the live receipt of a revocation.
 //!
-//! 1. Node 3 runs an earlier release. All members say how fresh they are, and the others name node 3
-//!    as the one to upgrade. After its upgrade, they name none.
-//! 2. The leader is killed. Every other node names the new one first among the recent leaders.
-//! 3. In a browser: a node is paused, and a user's sessions end. The receipt first shows which
-//!    nodes refuse them and after how long, then that the lease of the paused node has expired.
-//! 4. The node of the console is cut off. The page says so, and shows no old good news. A reload
-//!    keeps the reader signed in. The page continues when the node is back.
-//! 5. The sessions of all users end, that of the console too. The receipt stays over the form for
-//!    signing in.
+//! 1. Node 3 runs an earlier release. All members report their freshness, and the others list node
+//!    3 as needing an upgrade until it has been upgraded.
+//! 2. The leader is killed. Every other node lists the new leader first among the recent leaders.
+//! 3. In a browser, a node is paused and a user's sessions are revoked. The receipt first shows
+//!    which nodes reject them and how quickly, and then that the paused node's lease has expired.
+//! 4. The console's node is partitioned. The page reports this instead of showing outdated health.
+//!    A reload keeps the operator signed in, and the page recovers when the node is back.
+//! 5. All sessions are revoked, including the console's. The receipt stays visible above the
+//!    sign-in form.
 
 use super::console::{choose, close, confirm_number, view};
 use cluster_tests::browser::Browser;

@@ -1,4 +1,4 @@
-//! What the stories of the console share: the steps of an operator in the browser.
+//! Operator actions in the browser, shared by the console tests.
 
 use cluster_tests::browser::Browser;
 
@@ -10,14 +10,14 @@ pub(crate) const UP: &str = "\u{e013}";
 /// Control and A, then the release of Control.
 pub(crate) const SELECT_ALL: &str = "\u{e009}a\u{e000}";
 
-/// Signs in with an API key, and waits for a text.
+/// Signs in with an API key and waits for `text` to appear.
 #[track_caller]
 pub(crate) fn sign_in(browser: &Browser, key: &str, text: &str) {
     browser.types("key", &format!("{key}\n"));
     browser.sees(text);
 }
 
-/// Opens a view by its address, and waits for a text.
+/// Opens a view by its address and waits for `text` to appear.
 #[track_caller]
 pub(crate) fn view(browser: &Browser, address: &str, text: &str) {
     // The console draws its pages in this listener, or marks `main` as busy.

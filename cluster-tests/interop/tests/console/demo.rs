@@ -1,12 +1,15 @@
 //! `curfew demo` in a real browser, from the first click to the last. Skipped if `chromium` or
 //! `chromedriver` is not installed.
 //!
-//! 1. The first click logs out both devices. The ordinary JWT library still accepts, and counts down.
+//! 1. The first click logs out both devices. The ordinary JWT library still accepts, and counts
+//!    down.
 //! 2. The visitor kills the leader, logs in and out, and starts the node again. The figure does not
 //!    wait for the lease of that node.
-//! 3. A second tab shows the same story. There the visitor does the same with the leader's cable.
+//! 3. A second tab shows the same state. There, the visitor repeats this by partitioning the
+//!    leader.
 //! 4. With two nodes gone, the page says so. No session is lost.
-//! 5. The page has a program of the manual. Its API key opens the console, and ends a session.
+//! 5. The page shows an example from the manual. Its API key opens the console and revokes a
+//!    session.
 //! 6. Ctrl-C leaves no process and no file behind, and the page says that the demo has ended.
 
 use cluster_tests::browser::Browser;
@@ -59,7 +62,7 @@ fn demo_tells_its_story_on_one_page() {
     programs_are_those_of_the_document(page);
     key_opens_the_console(page);
     assert_eq!(browser.foreign(), json!([]));
-    // The demo answers 503 to a login or a logout that has met an election.
+    // The demo returns 503 for a login or logout that coincides with an election.
     let mut complaints = browser.complaints();
     complaints.retain(|line| !(line.contains("/devices/") && line.contains("status of 503")));
     assert_eq!(complaints, Vec::<String>::new());

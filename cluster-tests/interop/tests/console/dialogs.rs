@@ -1,14 +1,15 @@
-//! The dialogs of the console before and after a step that cannot be undone. Skipped if `chromium`
-//! or `chromedriver` is not installed.
+//! The console's dialogs before and after an irreversible action. Skipped if `chromium` or
+//! `chromedriver` is not installed.
 //!
-//! 1. The reader presses Enter again and again at the button that ends the sessions of all users.
-//!    All of them stay. So does a signing key.
+//! 1. The operator repeatedly presses Enter on the button that revokes all sessions, and none is
+//!    revoked. The same holds for a signing key.
 //! 2. The page under a dialog changes, and the dialog closes.
-//! 3. The reader rotates the API key that has opened the console. So the console's session ends.
-//!    The new secret stays on the page until the reader has stored it.
-//! 4. The sessions of all users end after the reader has typed their number.
+//! 3. The operator rotates the API key that opened the console, which ends the console's session.
+//!    The new secret stays on the page until the operator has stored it.
+//! 4. All sessions are revoked after the operator types their count.
 //!
-//! Before that, the overview and the dialog for one user say that Curfew sees no user in a stored session.
+//! Before that, the overview and the per-user dialog report that Curfew cannot identify the user of
+//! a stored session.
 
 use super::console::{ENTER, ESCAPE, choose, close, confirm_number, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;

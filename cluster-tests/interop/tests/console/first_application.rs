@@ -1,13 +1,15 @@
-//! A newcomer connects an application with the console. Skipped if `chromium` or `chromedriver` is
-//! not installed.
+//! A new user connects an application through the console. Skipped if `chromium` or `chromedriver`
+//! is not installed.
 //!
-//! 1. The overview of an empty cluster leads to a new application. The dialog has its environment.
-//! 2. The page of the application has the programs of the documents. Its link saves a CA as a file.
-//! 3. A session without a user arrives at the pasted Redis address, then a user. The page shows both.
-//! 4. The overview counts the visitor apart, and its times have their zone.
-//! 5. The search finds a user by a word of the id. The page shows escapes, and ends the right session.
-//! 6. On a phone, the header takes a tenth of the screen at most, and has the menu behind a button.
-//! 7. The node is killed. The title of the tab says so.
+//! 1. An empty cluster's overview leads to a new application. The dialog shows its environment.
+//! 2. The application's page shows the examples from the manual. Its link saves a CA as a file.
+//! 3. An anonymous session and then a user's session are saved through the pasted Redis URL. The
+//!    page shows both.
+//! 4. The overview counts the anonymous session separately, and its times include the time zone.
+//! 5. The search finds a user by one word of the ID. The page shows escapes and revokes the correct
+//!    session.
+//! 6. On a phone, the header takes at most a tenth of the screen, and the menu is behind a button.
+//! 7. The node is killed, and the tab's title reports it.
 
 use super::console::{ESCAPE, close, sign_in, view};
 use cluster_tests::browser::Browser;
@@ -118,7 +120,8 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
     }
 }
 
-/// This cluster has no CA, because the harness speaks no TLS. So the story adds the link itself.
+/// This cluster has no CA because the harness doesn't support TLS, so the test adds the link
+/// itself.
 fn saves_a_ca(browser: &Browser) {
     let pem = "-----BEGIN CERTIFICATE-----\na+b/c==\n-----END CERTIFICATE-----\n";
     let variable = json!({"name": "CURFEW_CA_FILE", "value": "curfew-ca.pem"});

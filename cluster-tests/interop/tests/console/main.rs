@@ -1,4 +1,4 @@
-//! The console and the demo in a real browser. `scripts/interop console` runs these stories.
+//! Tests of the console and the demo in a real browser. Run them with `scripts/interop console`.
 
 mod addresses;
 mod cluster_view;

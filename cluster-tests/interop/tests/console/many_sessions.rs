@@ -1,12 +1,11 @@
-//! The console for a reader, with very many users and sessions. Skipped if `chromium` or
+//! The console with a read-only API key and very many users and sessions. Skipped if `chromium` or
 //! `chromedriver` is not installed.
 //!
-//! 1. There are 100,000 users. One more has 10,000 sessions.
-//! 2. An API key that can only read opens the console. It finds one of the users by the beginning of
-//!    the id. It turns the pages of the sessions, each with little work for the browser. Back, a
-//!    reload and "Previous" keep the page.
-//! 3. It sees every view, and none has a button or a field that changes something.
-//! 4. The root key ends all 10,000 sessions at once.
+//! 1. There are 100,000 users, plus one who has 10,000 sessions.
+//! 2. A read-only API key opens the console and finds a user by an ID prefix. Paging through the
+//!    sessions takes little browser work. Back, a reload, and "Previous" preserve the page.
+//! 3. The key can see every view, and no view has a control that changes anything.
+//! 4. The root key revokes all 10,000 sessions at once.
 
 use super::console::{ENTER, UP, close, sign_in, view};
 use base64::Engine as _;

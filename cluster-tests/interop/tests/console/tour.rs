@@ -1,14 +1,15 @@
 //! The console in a real browser. Skipped if `chromium` or `chromedriver` is not installed.
 //!
-//! 1. A wrong API key is refused. The root key opens the overview of node 1.
+//! 1. A wrong API key is rejected. The root key opens the overview of node 1.
 //! 2. A user id with HTML stays text. A long id and a long user agent fit every screen.
-//! 3. Every view opens, and everybody can use it (`looks`).
-//! 4. A laptop is stolen. The operator ends its session with the keyboard alone, and gets a receipt.
-//! 5. The link of the receipt opens on node 2, in another window. That console ends the user's other
-//!    sessions, and they disappear from the first window without reloading.
+//! 3. Every view opens, and is accessible (`looks`).
+//! 4. A laptop is stolen. The operator revokes its session with the keyboard alone, and gets a
+//!    receipt.
+//! 5. The link of the receipt opens on node 2, in another window. That console revokes the user's
+//!    other sessions, and they disappear from the first window without reloading.
 //! 6. A follower is killed. The page marks it within 2 seconds, and says what that means.
-//! 7. The audit log has none of the console's reads. The browser has reported no error of the page,
-//!    and the page has asked no other host.
+//! 7. The audit log contains none of the console's reads. The browser reported no page errors, and
+//!    the page contacted no other host.
 //! 8. Node 1 is killed. The page says so, and continues when the node is back.
 //! 9. The session of the console is revoked, and the page asks for a new sign-in.
 
@@ -41,8 +42,8 @@ const PICTURE: (u32, u32) = (1280, 800);
 
 /// How soon the page must mark a killed node.
 const MARKED_WITHIN: Duration = Duration::from_secs(2);
-/// How many threads of the nodes and of the browser must run, one after the other, between the kill
-/// and the mark. Each may have to wait for a processor.
+/// How many node and browser threads must run in sequence between the kill and the mark. Each may
+/// have to wait for a CPU.
 const HAND_OVERS: u32 = 10;
 /// Notes how long it takes from now on until the page marks a node.
 const MEASURE: &str = "const began = performance.now();

@@ -1,4 +1,4 @@
-//! The log. Readers see a change at once, and the disk has it after the next sync.
+//! The log. A change is visible to readers immediately, and is durable after the next sync.
 
 use super::{Disk, index};
 use crate::chance;

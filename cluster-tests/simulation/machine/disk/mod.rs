@@ -1,5 +1,6 @@
-//! A disk in memory. It promises what `curfew-store` promises, and no more: a crash loses whatever was not
-//! synced. Its types have the methods of that crate's which consensus uses; their rules are described there.
+//! An in-memory disk that gives exactly the guarantees of `curfew-store`: a crash loses anything
+//! that was not synced. Its types implement the `curfew-store` methods that consensus uses, which
+//! are documented in that crate.
 
 pub(crate) mod log;
 pub(crate) mod snapshots;

@@ -1,4 +1,4 @@
-//! The tables. They get their changes at a checkpoint, and only those that the log has synced.
+//! The tables. Changes are persisted at a checkpoint, and only if the log has synced them.
 
 use super::log::Log;
 use super::snapshots::SnapshotFile;

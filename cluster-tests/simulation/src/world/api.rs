@@ -1,5 +1,5 @@
-//! What a verifier asks of a node, in place of HTTP: one request on each connection. The bodies are those of
-//! the real routes.
+//! A verifier's requests to a node, replacing HTTP with one request per connection. The bodies are
+//! the same as on the real routes.
 
 use bytes::Bytes;
 use curfew_consensus::feed::{Hub, StaleMode, Subscription};

@@ -1,5 +1,5 @@
-//! Chooses what the callers ask, and where. They ask every node, also one that is paused or was removed,
-//! and mostly about sessions that have just ended.
+//! Chooses the callers' requests and their targets. Callers use every node, including paused and
+//! removed ones, and mostly query sessions that have just ended.
 
 use super::hosts::Hosts;
 use super::node::Node;
@@ -18,7 +18,7 @@ use std::time::Duration;
 const STORED_KEYS: u64 = 6;
 /// A node gets no further call while so many are under way there.
 const CALLS_UNDER_WAY_MAX: usize = 300;
-/// The same while it is paused. These calls run first when it goes on.
+/// The same limit for a paused node. These calls run first when it resumes.
 const PAUSED_CALLS_MAX: usize = 20;
 
 /// Starts the calls of one millisecond.

@@ -1,5 +1,5 @@
-//! The commands that end no session before its time: those of the leader's periodic tasks, and those of an
-//! operator. They come late and in small pieces, so that their work overlaps with that of the callers.
+//! Commands that never end a session early: the leader's periodic tasks and operator commands. They
+//! run late and in small batches so that they overlap with the callers' requests.
 
 use super::node::Node;
 use super::plain;

@@ -1,4 +1,4 @@
-//! The faults, and the work of an operator that comes in between.
+//! Faults, and the operator actions that are interleaved with them.
 
 use super::hosts::{Hosts, NODES};
 use super::machine::JUMP_MIN_MS;
@@ -49,7 +49,8 @@ faults! {
     /// A host gives up its connections, and what it has sent last arrives later. So a retry overtakes it.
     GivenUp "faults: connections given up",
     Pause "faults: pauses",
-    /// A virtual machine stands still with its boot clock. Its wall clock may be wrong until it goes on.
+    /// A virtual machine is frozen along with its boot clock. Its wall clock may be wrong until it
+    /// resumes.
     Freeze "faults: frozen machines",
     /// A process is killed, or its machine loses the power.
     Crash "faults: crashes",

@@ -1,5 +1,5 @@
-//! Rules that need a view of all hosts. They end a simulation at the wrong step, also if no caller happens to
-//! ask about a session that would show it.
+//! Invariants that need a view of all hosts. They stop the simulation at the faulty step, even if
+//! no caller queries a session that would reveal the fault.
 
 use super::machine::WALL_MS_AT_START;
 use super::node::Node;

@@ -1,7 +1,8 @@
 //! A host with its clocks and at most one process.
 //!
-//! A process is a tokio runtime whose time is paused, and which runs for a millisecond when its turn comes.
-//! So its timers follow the boot clock of its host, those of openraft too. To kill it is to drop it.
+//! A process is a tokio runtime with paused time that runs for one millisecond per turn. Its
+//! timers, including openraft's, therefore follow the host's boot clock. Dropping the runtime kills
+//! the process.
 
 use super::own_build::{advance, paused_runtime};
 use curfew_platform::clock::{BootTime, Clock, DRIFT_PPM, ManualClock, wait};
@@ -20,7 +21,7 @@ const AHEAD_MIN_MS: i64 = 60_000;
 
 pub(super) struct Machine {
     pub(super) host: Host,
-    /// How many faults stop the process at present, while the clocks go on.
+    /// The number of faults that currently stop the process while the clocks keep running.
     pub(super) pauses: u32,
     /// How many faults stop the process and the boot clock, as the pause of a virtual machine does.
     pub(super) freezes: u32,

@@ -35,7 +35,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 const FORMING_MAX_MS: u64 = 60_000;
 /// How long after the last fault each member must have done a write, milliseconds.
 const RECOVERY_MAX_MS: u64 = 30_000;
-/// What a write may take beside its round trips in a cluster without faults, milliseconds.
+/// How long a write may take in a fault-free cluster, in addition to its round trips.
 const CALM_WORK_MAX_MS: u64 = 60;
 
 /// Runs the simulation of a seed on this thread, which must have run no other.

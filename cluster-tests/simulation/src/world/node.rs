@@ -99,7 +99,7 @@ impl NodeHost {
         self.node.get().cloned()
     }
 
-    /// Waits until the present process has finished its start.
+    /// Waits until the current process has finished starting.
     pub(super) fn started(&self) -> impl Future<Output = Arc<Node>> + use<> {
         let slot = self.node.clone();
         async move { slot.wait().await.clone() }
@@ -204,7 +204,7 @@ impl Node {
         )
     }
 
-    /// No simulated fault may end a node for good.
+    /// No simulated fault may stop a node permanently.
     async fn watch_for_its_end(&self) {
         let why = loop {
             if let Some(why) = self.cluster.contradiction() {

@@ -1,4 +1,5 @@
-//! What the callers of a simulation share: the history, and what they need to name sessions and JWTs.
+//! State shared by a simulation's callers: the history, and the data needed to identify sessions
+//! and JWTs.
 
 use super::invariants::AppliedTimes;
 use super::plan::Plan;

@@ -1,5 +1,5 @@
-//! The commands for plain values. The checker follows one counter and one lock. Other keys expire, and
-//! become sessions and plain values in turn.
+//! Commands for non-session keys. The checker tracks one counter and one lock. Other keys expire,
+//! and alternate between being sessions and non-session keys.
 
 use super::node::Node;
 use crate::history::Request;

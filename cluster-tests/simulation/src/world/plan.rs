@@ -1,4 +1,5 @@
-//! What a seed chooses before the cluster starts: its size, its distances, its limits and its faults.
+//! The parameters that a seed determines before the cluster starts: size, latencies, limits, and
+//! faults.
 
 use super::faults::Fault;
 use curfew_model::domain::{LimitMode, Policy, SessionLimit};

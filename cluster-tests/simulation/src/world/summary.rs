@@ -1,4 +1,4 @@
-//! The figures of simulations that have passed.
+//! Statistics for simulations that passed.
 
 use super::notes::Reached;
 use crate::history::{History, Response};

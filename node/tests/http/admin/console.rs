@@ -1,4 +1,4 @@
-//! The console: its page, its cookie, and what the cookie stands for.
+//! The console: its page, its cookie, and the access that the cookie grants.
 
 use crate::client::send;
 use crate::node::{HttpNode, KEY, node, start_in};

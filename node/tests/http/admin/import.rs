@@ -1,4 +1,4 @@
-//! Sessions move in from another store.
+//! Importing sessions from another store.
 
 use crate::node::{HttpNode, KEY, fresh_dir, node, start_with};
 use crate::redis::with_redis;
@@ -21,7 +21,7 @@ fn item(key: &str, value: &str) -> Value {
     json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value), "ttl_ms": 3_600_000})
 }
 
-/// The results for these items, and the position of the answer.
+/// Returns the results for these items and the position in the response.
 fn import(
     node: &HttpNode,
     application: &str,

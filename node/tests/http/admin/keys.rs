@@ -249,8 +249,8 @@ fn jwt_of_an_unknown_key_is_invalid() {
         .expect(401, "token_invalid");
 }
 
-/// If several requests rotate the keys at the same time, each makes a rotation of its own or gets
-/// `conflict`. Two requests never share a rotation.
+/// When several requests rotate the keys concurrently, each one either performs a separate rotation
+/// or gets `conflict`. Two requests never share a rotation.
 #[test]
 fn concurrent_rotations_count_once_each() {
     let (node, _stopper) = start_in("http-keys-race");

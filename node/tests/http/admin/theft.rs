@@ -1,4 +1,5 @@
-//! The answer to a theft: what ends, and what is refused before anything ends.
+//! Responding to a compromise: what is revoked, and which requests are rejected before anything is
+//! revoked.
 
 use crate::node::{HttpNode, KEY, start_in};
 use curfew_crypto::tokens;

@@ -1,4 +1,4 @@
-//! Commands that read and write under a key take effect at once, also when clients compete.
+//! Commands that both read and write a key are atomic, even when clients compete.
 
 use crate::node::KEY;
 use crate::redis::{new_key, node};

@@ -1,4 +1,4 @@
-//! Sessions in hashes, in the steps of Spring Session with Jackson.
+//! Sessions stored as hashes, using the same commands as Spring Session with Jackson.
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::redis::new_key;

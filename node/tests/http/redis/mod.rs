@@ -97,7 +97,7 @@ fn clients_of_all_frameworks_can_connect() {
     assert_eq!(client.read_to_end(), "");
 }
 
-/// Each line is a command, and the answer of Redis without its line break. `K` stands for a key.
+/// Each line is a command and Redis's reply, without the line break. `K` stands for a key.
 #[test]
 fn answers_are_those_of_redis() {
     let mut client = root_client();

@@ -1,4 +1,4 @@
-//! Keys that an application has named as no sessions.
+//! Keys that an application has declared as non-session keys.
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::node::KEY;

@@ -1,4 +1,4 @@
-//! What an operator learns of refused commands, of logins that return, and of fields that find nothing.
+//! How operators are informed of rejected commands, revived logins, and fields that match nothing.
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::redis::new_key;

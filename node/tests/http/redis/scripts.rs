@@ -1,4 +1,4 @@
-//! The scripts of lock libraries and rate limiters, by the hashes of their texts.
+//! Scripts from lock libraries and rate limiters, identified by the hash of their source.
 
 use super::stored::{NIL, OK, Shop};
 

@@ -1,4 +1,5 @@
-//! What Curfew sees in stored sessions, what it says when it sees too little, and where it is not Redis.
+//! What Curfew extracts from stored sessions, what it reports when data is missing, and where it
+//! differs from Redis.
 
 use crate::node::{HttpNode, start_shared};
 use crate::redis::{new_key, with_redis};
@@ -77,10 +78,10 @@ impl Shop {
         self.report()["warnings"].to_string().contains(text)
     }
 
-    /// The findings with this name that `curfew doctor` gets with the key of the application.
+    /// Returns the findings with this name that `curfew doctor` gets with the application's key.
     ///
-    /// When another test changes its fields, the node reads all sessions again. An answer from
-    /// that time says so, and does not count.
+    /// When another test changes its fields, the node reindexes all sessions. Responses during a
+    /// reindex indicate this and are ignored.
     pub(super) fn findings(&self, name: &str) -> Vec<String> {
         let mut checkup = Value::Null;
         wait_until("the findings are final", || {

@@ -1,4 +1,4 @@
-//! Support staff acts as a user: `actor` in `POST /v1/sessions`.
+//! Impersonation: `actor` in `POST /v1/sessions`.
 
 use crate::client::send;
 use crate::node::{HttpNode, HttpSession, KEY, node};

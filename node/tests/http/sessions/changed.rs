@@ -1,5 +1,5 @@
-//! Changes of a session that apply at once: the feed reports them (G8), and verifiers refuse the
-//! older JWTs in the same time as those of a revoked session (G3, G4).
+//! Session changes that apply immediately: the feed reports them (G8), and verifiers reject the
+//! older JWTs as quickly as those of a revoked session (G3, G4).
 
 use crate::client::send;
 use crate::feed::Events;
@@ -118,7 +118,7 @@ fn verifier_refuses_the_older_jwt_and_confirms_the_change() {
         .issuer("http://127.0.0.1:7400")
         .start()
         .expect("it starts");
-    // The keys come by a request of their own, so they can arrive after the lease.
+    // The keys are fetched in a separate request, so they can arrive after the lease.
     wait_until("the verifier is fresh and has the keys", || {
         let status = verifier.status();
         status.fresh && status.keys > 0

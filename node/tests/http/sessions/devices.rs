@@ -1,4 +1,4 @@
-//! "Your devices": a user's own session lists and ends the other sessions of its user.
+//! "Your devices": a user's session lists and revokes that user's other sessions.
 
 use crate::client::send;
 use crate::node::{HttpNode, HttpSession, NewApiKey, node};

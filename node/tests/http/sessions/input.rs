@@ -153,8 +153,8 @@ fn unknown_members_are_refused_by_name() {
         let mut body = body;
         body["suprise"] = Value::Null;
         let reply = node.ask(method, target, Some(&body));
-        // An unknown member is refused even when it is null, because the node must never ignore a
-        // misspelt name.
+        // An unknown field is rejected even if it is null, because the node must never ignore a
+        // misspelled name.
         let reply = reply.expect(400, "unknown_field");
         assert!(reply.detail().contains("suprise"), "{reply:?}");
     }

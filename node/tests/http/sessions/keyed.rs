@@ -14,8 +14,8 @@ impl HttpNode {
     }
 }
 
-/// Checks that the second response replays the first. `same` names the members that must be equal.
-/// The others show the present state, and the test checks them itself.
+/// Checks that the second response replays the first. `same` lists the fields that must be equal.
+/// The other fields reflect the current state, so the caller checks them.
 #[track_caller]
 fn told_again(first: &HttpResponse, again: &HttpResponse, same: &[&str]) {
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The life of a session, from its start to its end.
+//! The session lifecycle, from creation to revocation or expiration.
 
 use crate::node::node;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The data beside a session.
+//! Data attached to a session.
 
 use crate::client::send;
 use crate::node::{HttpNode, KEY, node};

@@ -1,4 +1,4 @@
-//! Sessions of visitors who have not logged in, and their login.
+//! Anonymous sessions, and logging in from one.
 
 use crate::client::send;
 use crate::node::{KEY, node};
@@ -78,7 +78,7 @@ fn login_ends_the_visitor_and_keeps_the_data() {
         .expect(401, "session_not_found");
     let user = log_in(&visitor(), json!({"data": "AA=="}));
     assert_eq!(data_of(&user), "AA==");
-    // The session of another user is no visitor's: it stays, and keeps its data.
+    // Another user's session is not anonymous, so it stays active and keeps its data.
     let other = log_in(&user, json!({}));
     assert_eq!(
         (data_of(&user), data_of(&other)),

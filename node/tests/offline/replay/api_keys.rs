@@ -1,4 +1,4 @@
-//! API keys in the simple model: one list, which every question searches from its beginning.
+//! API keys in the simple model: a single list that every query searches linearly.
 
 use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
 use curfew_model::domain::{

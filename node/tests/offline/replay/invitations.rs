@@ -1,4 +1,4 @@
-//! Invitations in the simple model: one list, which every question searches from its beginning.
+//! Invitations in the simple model: a single list that every query searches linearly.
 
 use curfew_model::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
 use curfew_model::domain::{Invitation, InvitationId, LogIndex, Moment};

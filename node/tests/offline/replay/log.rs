@@ -217,7 +217,7 @@ enum Recipe {
         uses: u64,
         life_ms: u64,
     },
-    /// Another policy or the same one, based on the present version or on an earlier one.
+    /// A new or unchanged policy, based on the current version or an earlier one.
     Policy {
         policy: Box<Policy>,
         stale: bool,
@@ -251,8 +251,9 @@ enum InvitationVerb {
 /// How many different idempotency keys there are.
 pub(super) const SCOPES: u8 = 8;
 
-/// An idempotency key and the hash of a body. Both have few values, so that they collide. The hash
-/// does not depend on the command, so a repetition often has another command than the first write.
+/// An idempotency key and a body hash. Both have few possible values so that they collide. The hash
+/// is independent of the command, so a retry often carries a different command from the first
+/// write.
 pub(super) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
     let sealed = SealedSecret {
         secret_id: [1; 8],

@@ -561,7 +561,7 @@ impl Model {
         }
     }
 
-    /// Sessions of visitors give way to others, first those that were never changed.
+    /// Evicts an anonymous session, preferring those that were never changed.
     fn drop_oldest_visitor(&mut self) {
         let visitors = self.sessions.values().map(|it| &it.record);
         let oldest = visitors
@@ -573,7 +573,7 @@ impl Model {
         }
     }
 
-    /// The record of a visitor's session is deleted when it expires.
+    /// An anonymous session's record is deleted when it expires.
     fn forget_expired_visitors(&mut self) {
         self.sessions.retain(|_, it| {
             let ending = it.record.ended.as_ref();

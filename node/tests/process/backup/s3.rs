@@ -22,7 +22,7 @@ struct Storage {
 }
 
 impl Storage {
-    /// `None` if the program is not installed.
+    /// Returns `None` if `moto_server` is not installed.
     fn start(home: &TestFolders) -> Option<Self> {
         let address = free_address();
         let credentials = home.path("credentials");

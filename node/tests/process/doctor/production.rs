@@ -1,4 +1,4 @@
-//! What `curfew doctor` says that production lacks, and how commands find their node.
+//! The production readiness findings of `curfew doctor`, and how commands find their node.
 
 use crate::node::{OperatedNode, TestFolders, text};
 use std::fs;

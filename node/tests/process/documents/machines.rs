@@ -181,7 +181,7 @@ impl DocumentMachines {
         local
     }
 
-    /// Refuses a text that names something outside of the test: a path or an address.
+    /// Rejects input that refers to a path or address outside the test.
     fn check_names(&self, local: &str) -> Result<(), String> {
         let is_outside = |word: &&str| {
             let top = Path::new(word)
@@ -281,7 +281,7 @@ impl DocumentMachines {
         }
     }
 
-    /// Waits until the program that was started last prints what a block shows.
+    /// Waits until the most recently started process prints the output that a block shows.
     pub(super) fn show(&self, block: &Block) -> Result<(), String> {
         let Some(process) = &self.last_started else {
             return Err("No command comes before it.".to_owned());
@@ -345,7 +345,7 @@ impl DocumentMachines {
             .collect()
     }
 
-    /// Runs a command to its end. Returns its output: as `Ok` if it succeeds, else as an error.
+    /// Runs a command to completion. Returns its output as `Ok` on success, or as `Err` otherwise.
     fn finish(
         &mut self,
         machine: usize,

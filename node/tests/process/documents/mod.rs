@@ -1,8 +1,8 @@
 //! Runs the commands of README.md and of the pages in `docs/`, and compares their output with what
 //! the pages show.
 //!
-//! The commands of a page run from top to bottom, on [`DocumentMachines`] of its own. Every block
-//! of code is checked, here or by another test, or [`NOT_RUN`] says why not.
+//! Each page's commands run from top to bottom on dedicated [`DocumentMachines`]. Every block of
+//! code is checked, here or by another test, or [`NOT_RUN`] says why not.
 
 mod machines;
 mod page;

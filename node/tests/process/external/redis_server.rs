@@ -1,7 +1,8 @@
-//! Sends the same seeded random commands to a node and to a real `redis-server`, and compares the answers.
+//! Sends the same seeded random commands to a node and to a real `redis-server`, and compares the
+//! replies.
 //!
-//! The values have no user, and the lifetimes are long or past, so neither late writes nor the clock
-//! decide an answer.
+//! The values have no user, and the TTLs are either long or already past, so neither late saves nor
+//! the clock can affect a reply.
 
 use crate::node::{ApiClient, TestFolders, curfew};
 use curfew_platform::clock::Clock;

@@ -1,4 +1,4 @@
-//! A simulated node: it answers as a test tells it to, and records its requests.
+//! A fake node that returns scripted responses and records its requests.
 
 use super::HANG_TIMEOUT;
 use crate::clock::Clock;
@@ -47,7 +47,7 @@ pub(super) struct MockNode {
 struct Script {
     clock: Arc<SetClock>,
     health: MockHealth,
-    /// Since when the node is in this condition: the boot clock, microseconds.
+    /// Since when the node is in this condition: the boot clock, in microseconds.
     since_us: u64,
     heartbeat: Duration,
     index: u64,
@@ -57,7 +57,7 @@ struct Script {
     acks_with: u16,
     asked: Vec<MockRequest>,
     streams: Vec<TcpStream>,
-    /// When the streams last received an event: the boot clock, microseconds.
+    /// When the streams last received an event: the boot clock, in microseconds.
     written_us: u64,
     left: Sender<()>,
 }

@@ -1,4 +1,4 @@
-//! Changes of a session that apply at once: its older JWTs are refused, and the session continues.
+//! Session changes that apply immediately: older JWTs are rejected, but the session stays active.
 
 use super::Tell;
 use crate::forge::{Jwt, session_id};

@@ -1,4 +1,4 @@
-//! Keys: unknown keys, new keys, other algorithms, and refused sets.
+//! Keys: unknown keys, new keys, other algorithms, and rejected key sets.
 
 use super::Tell;
 use crate::forge::{Jwt, Key, encode};
@@ -255,7 +255,7 @@ fn parameters(t: &mut Teller) {
     }
     let set = set_of(t, 65);
     t.jwks("65-keys", set).verify("ada", Accepted);
-    // Each of these sets has another key than the one before it.
+    // Each of these sets uses a different key from the previous one.
     let taken = [
         ("ec-with-n", Second, "n", json!("AQAB")),
         ("rsa-with-crv", Rsa, "crv", json!("P-256")),

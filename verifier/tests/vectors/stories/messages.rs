@@ -1,4 +1,4 @@
-//! The content of a message: what every verifier reads, and what none does.
+//! Message contents that every verifier must accept or must reject.
 
 use super::Tell;
 use crate::forge::{Jwt, session_id};
@@ -47,8 +47,7 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
 const LARGEST: &str = "9007199254740992";
 const ABOVE_LARGEST: &str = "9007199254740993";
 
-/// A revocation of a session. The given members, as JSON texts, replace the usual ones or follow
-/// them.
+/// A session revocation. The given fields, as raw JSON, replace the default ones or are appended.
 fn revocation(session: u8, members: &[(&str, &str)]) -> String {
     let quoted = |text: String| format!("\"{text}\"");
     let (id, at, until) = (

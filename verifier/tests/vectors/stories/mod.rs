@@ -1,4 +1,4 @@
-//! The stories, by topic.
+//! The scenarios, grouped by topic.
 
 mod changed;
 mod clocks;
@@ -13,10 +13,10 @@ mod tokens;
 use super::forge::Forge;
 use super::story::{Story, Teller};
 
-/// A function that builds a story.
+/// A function that builds a scenario.
 type Tell = fn(&mut Teller);
 
-/// Every story, with these keys.
+/// Builds every scenario with these keys.
 pub(crate) fn all(forge: &Forge) -> Vec<Story> {
     let rooms = [
         start::STORIES,

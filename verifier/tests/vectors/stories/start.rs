@@ -1,4 +1,4 @@
-//! How a verifier starts, continues at another node, and starts again.
+//! How a verifier starts, resumes on another node, and resyncs.
 
 use super::Tell;
 use crate::forge::{Jwt, Key, session_id};
@@ -132,7 +132,7 @@ fn elsewhere(t: &mut Teller) {
     t.begun(&A);
     t.at(1_000).stream(&A.beat(1_000));
     let nonce = t.at(1_100).ask();
-    // This `hello` echoes another nonce than ours, so it is no anchor.
+    // This `hello` echoes a different nonce from ours, so it is not an anchor.
     t.step(Act::Opened(true))
         .at(1_150)
         .stream(&B.hello(1_150, Some("of-somebody-else")));

@@ -1,4 +1,4 @@
-//! The text of the stream: Server-Sent Events by the standard, and messages that cannot be read.
+//! Stream framing: standard Server-Sent Events and unreadable messages.
 
 use super::Tell;
 use crate::forge::session_id;

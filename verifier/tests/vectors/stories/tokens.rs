@@ -1,4 +1,4 @@
-//! JWTs that must be refused. Each breaks one rule only, so no other rule can refuse it.
+//! JWTs that must be rejected. Each one violates exactly one rule, so no other rule can reject it.
 
 use super::Tell;
 use crate::forge::{AUDIENCE, Jwt, Key, NOW, encode, message};
@@ -48,8 +48,8 @@ fn ada() -> Jwt {
     Jwt::valid("ada", 1, 10)
 }
 
-/// All JWTs of the story must be refused, except the usual ones and those whose name begins with
-/// `good`.
+/// Expects every JWT in the scenario to be rejected, except for the default ones and those whose
+/// name starts with `good`.
 fn all_refused(t: &mut Teller) {
     t.begun(&A).verify("ada", Accepted);
     let names: Vec<String> = t

@@ -1,6 +1,6 @@
 /**
- * Reads the messages of a node. Members that are not known are ignored. A message that lacks a member, or has a wrong
- * one, is refused as a whole.
+ * Parses messages from a node. Unknown fields are ignored, but a missing or invalid field causes the entire message to
+ * be rejected.
  */
 import type { Beat } from "../freshness.js";
 import { isInteger, isIntegerText, strictObject } from "../tokens/json.js";
@@ -13,7 +13,7 @@ export class UnreadableMessage extends Error {}
 /** What a node reports about its own freshness. */
 export interface Pulse extends Beat {
   readonly index: number;
-  /** Cluster time, milliseconds since the Unix epoch. */
+  /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
@@ -27,7 +27,7 @@ const DEPTH_MAX = 16;
 const POSITION = /^(?=.{3,128}$)([!-~]+)\.(\d+)$/;
 const TIME = /^(\d{4}-\d\d-(\d\d)T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(?:\.(\d{1,3})\d{0,6})?Z$/;
 
-/** The members of a JSON object, each read as the type that it must have. */
+/** A JSON object whose fields are type-checked as they are read. */
 export class Message {
   readonly #members: Readonly<Record<string, unknown>>;
 
@@ -36,7 +36,7 @@ export class Message {
     this.#members = value as Record<string, unknown>;
   }
 
-  /** Reads a text in JSON, as strictly as the payload of a JWT. */
+  /** Parses JSON as strictly as a JWT payload. */
   static parse(json: Uint8Array | string): Message {
     const object = strictObject(json, DEPTH_MAX);
     if (object === null) throw new UnreadableMessage("a message is not one unambiguous JSON object");
@@ -61,7 +61,7 @@ export class Message {
     return value === null || isInteger(value) ? value : this.#refuse(name, "an integer");
   }
 
-  /** A time, milliseconds since the Unix epoch. */
+  /** A time, in milliseconds since the Unix epoch. */
   time(name: string): number {
     const [, seconds = "", day, fraction = ""] = TIME.exec(this.text(name)) ?? [];
     const date = new Date(`${seconds}Z`);

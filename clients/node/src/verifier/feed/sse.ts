@@ -1,7 +1,9 @@
-/** A parser for Server-Sent Events, as the HTML standard defines them. Its input may be cut anywhere. */
+/**
+ * An incremental parser for Server-Sent Events, as defined by the HTML standard. The input can be split at any byte.
+ */
 import { isUtf8 } from "../../builtins.js";
 
-/** The largest event that is read, bytes: all its lines, without their ends. No node sends a larger one. */
+/** The largest event that is read, in bytes: all its lines, without their ends. No node sends a larger one. */
 const EVENT_MAX_BYTES = 1024 * 1024;
 const LF = 0x0a;
 const CR = 0x0d;

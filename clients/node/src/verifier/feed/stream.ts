@@ -19,7 +19,7 @@ export class OpenStream {
   readonly heartbeatMs: number;
   readonly #boot: string;
   #anchored: Reading | null;
-  /** When a message of this stream last left the verifier fresh: our clock, microseconds. */
+  /** When a message of this stream last left the verifier fresh: our clock, in microseconds. */
   renewedUs = 0;
   /** Whether the last heartbeat left the verifier fresh. */
   isFresh = false;
@@ -94,7 +94,7 @@ export class OpenStream {
     if (boot === this.#boot) this.#anchored = asked;
   }
 
-  /** The age of the newest anchor of this node, microseconds; infinite without one. */
+  /** The age of the newest anchor of this node, in microseconds; infinite without one. */
   anchorAgeUs(now: Reading): number {
     return this.#anchored?.jumps === now.jumps ? now.bootUs - this.#anchored.bootUs : Infinity;
   }

@@ -1,9 +1,9 @@
 /**
- * Processes the messages of the nodes, and calls the core in the required order. It does no input or output.
+ * Processes messages from the nodes and calls the core in the required order. It performs no I/O.
  *
- * - Only `hello` and heartbeats renew the lease, after every revocation that came before them is stored.
- * - The whole list must be fetched at the start, after `resync`, in another cluster, and after the memory was full. Until
- *   it is complete, revocations are stored, but nothing renews the lease, and nothing is acknowledged.
+ * - Only `hello` and heartbeats renew the lease, and only after every earlier revocation is stored.
+ * - The full list must be fetched at startup, after `resync`, after the cluster changes, and after the memory was full.
+ *   Until the list is complete, revocations are stored, but the lease is not renewed and nothing is acknowledged.
  */
 import type { Reading } from "../clock.js";
 import type { Core } from "../core.js";
@@ -15,7 +15,9 @@ import { OpenStream, type AckDue } from "./stream.js";
 
 /** How many nonces may wait for a response. Beyond that, the oldest becomes invalid. */
 const ASKED_MAX = 8;
-/** A longer heartbeat interval counts as this one, milliseconds. Timers are derived from it, and overflow at 2^31. */
+/**
+ * A longer heartbeat interval counts as this one, in milliseconds. Timers are derived from it, and overflow at 2^31.
+ */
 const HEARTBEAT_MAX_MS = 20_000;
 
 /** What those who watch sessions must know. */

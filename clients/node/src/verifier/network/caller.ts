@@ -2,7 +2,7 @@ import { HttpClient, NodeError, type HttpResponse } from "../../http/http.js";
 import type { ResolvedSettings } from "../../settings.js";
 import type { IncomingMessage } from "node:http";
 
-/** How long a node may take for the head of a response, or for a short one, milliseconds. */
+/** How long a node may take for the head of a response, or for a short one, in milliseconds. */
 const TIMEOUT_MS = 3_000;
 const LIST_MAX_BYTES = 16 * 1024 * 1024;
 

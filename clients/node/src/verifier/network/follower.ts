@@ -1,4 +1,4 @@
-/** Follows one node after the other: fetches the list if necessary, then reads the stream. */
+/** Follows one node at a time: fetches the revocation list if necessary, then reads the stream. */
 import { NodeError } from "../../http/http.js";
 import { BadRequest, KeyRefused } from "./caller.js";
 import { writePosition } from "../feed/messages.js";
@@ -9,7 +9,7 @@ import { newNonce, Pause } from "./wait.js";
 
 /** A node keeps at most 2,000,000 revocations. */
 const PAGES_MAX = 10_000;
-/** How long to wait for room in the memory before the list is fetched again, milliseconds. */
+/** How long to wait for room in the memory before the list is fetched again, in milliseconds. */
 const FULL_PAUSE_MS = 10_000;
 
 /** What the follower tells the verifier. */

@@ -6,7 +6,7 @@ import { Message } from "../feed/messages.js";
 import { about, Pause } from "./wait.js";
 
 const AGAIN_MS = 300_000;
-/** The pauses after a failure, milliseconds. They double with every further failure. */
+/** The pauses after a failure, in milliseconds. They double with every further failure. */
 const FAILED_PAUSE_MS = { min: 200, max: 5_000 };
 
 /** What became of a fetch. `outdated`: the keys have changed meanwhile. `stale`: the node may lack some. */

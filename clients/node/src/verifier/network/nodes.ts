@@ -1,15 +1,15 @@
 /** Decides which node to follow, and how long to wait before the next one. */
 import { about } from "./wait.js";
 
-/** The longest pause while the other nodes are tried once, milliseconds. */
+/** The longest pause while the other nodes are tried once, in milliseconds. */
 const FIRST_PAUSE_MS = 50;
 /** The pauses after each node has failed once. They double with every further failure. */
 const FAILED_PAUSE_MS = { min: 100, max: 1_000 };
 /** The pauses after each node has refused the API key. */
 const REFUSED_PAUSE_MS = { min: 10_000, max: 60_000 };
-/** The verifier looks for a better node after three missing heartbeats, but not before this time, milliseconds. */
+/** The verifier looks for a better node after three missing heartbeats, but not before this time, in milliseconds. */
 export const PATIENCE_MIN_MS = 1_000;
-/** How late any heartbeat may be, milliseconds. */
+/** How late any heartbeat may be, in milliseconds. */
 const LATE_MAX_MS = 500;
 
 /** Why the verifier leaves a node. */
@@ -50,7 +50,7 @@ export class NodeOrder {
     [this.#failed, this.#refused] = [0, 0];
   }
 
-  /** Selects the next node. Returns the pause before it, milliseconds. */
+  /** Selects the next node. Returns the pause before it, in milliseconds. */
   next(left: Left): number {
     if (left === "list_needed") return about(FIRST_PAUSE_MS);
     [this.#at, this.#better] = [this.#better ?? this.#at + 1, null];
@@ -66,7 +66,7 @@ export class NodeOrder {
 }
 
 /**
- * How long a node may send nothing that keeps the verifier fresh, milliseconds. After half of `max_staleness`, the
+ * How long a node may send nothing that keeps the verifier fresh, in milliseconds. After half of `max_staleness`, the
  * verifier looks for another node, while its lease is still valid.
  */
 export function patienceMs(heartbeatMs: number, maxStalenessMs: number): number {

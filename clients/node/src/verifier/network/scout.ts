@@ -1,23 +1,23 @@
 /**
- * Looks for a better node while the stream is silent or does not keep the verifier fresh.
+ * Probes for a better node while the stream is silent or does not keep the verifier fresh.
  *
- * The stream stays open meanwhile. The node, or this process, may only have had no processor for a while. A new stream
- * would not help then, and each closed stream makes confirmations wait for a whole lease.
+ * The stream stays open during the search, because the node or this process may just have been starved of CPU. A new
+ * stream would not help in that case, and every closed stream makes confirmed revocations wait for a full lease.
  */
 import type { Caller } from "./caller.js";
 import type { Core } from "../core.js";
 import { isValid } from "../freshness.js";
 import { about, Pause } from "./wait.js";
 
-/** The pause before the nodes are asked, milliseconds. It doubles with every round in which no node was better. */
+/** The pause before the nodes are asked, in milliseconds. It doubles with every round in which no node was better. */
 const PAUSE_MS = { min: 50, max: 4_000 };
-/** How long a node may take to respond, milliseconds. It doubles with every round without a lease. */
+/** How long a node may take to respond, in milliseconds. It doubles with every round without a lease. */
 const TIMEOUT_MS = { min: 500, max: 4_000 };
-/** How late a wait may end in a process that has enough processor time, milliseconds. */
+/** How late a wait may end in a process that has enough processor time, in milliseconds. */
 const LATE_MAX_MS = 100;
 /**
- * How much a node must be ahead of the verifier to be better, and how long the stream may then take to recover,
- * milliseconds. After an election, the nodes become fresh one after the other.
+ * How far ahead of the verifier a node must be to count as better, and how long the stream then has to recover. The
+ * margin is needed because nodes become fresh at different times after an election.
  */
 const MARGIN_MS = 250;
 

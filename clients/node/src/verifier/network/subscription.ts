@@ -9,15 +9,15 @@ import { betterNode } from "./scout.js";
 import type { Due, Tracker } from "../feed/tracker.js";
 import { about, newNonce } from "./wait.js";
 
-/** How old the newest anchor may become before another one is needed, microseconds. */
+/** How old the newest anchor may become before another one is needed, in microseconds. */
 const ANCHOR_LIFE_US = 30_000_000;
 /** An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all. */
 const ACK_HEARTBEATS = 16;
-/** How much longer than its patience the verifier keeps a silent stream while no node is better, milliseconds. */
+/** How much longer than its patience the verifier keeps a silent stream while no node is better, in milliseconds. */
 const SILENCE_MAX_MS = 30_000;
-/** The pause after a failed acknowledgement, milliseconds. */
+/** The pause after a failed acknowledgement, in milliseconds. */
 const ACK_PAUSE_MS = 1_000;
-/** The longest patience with heartbeats that renew nothing, milliseconds. */
+/** The longest patience with heartbeats that renew nothing, in milliseconds. */
 const PATIENCE_MAX_MS = 8_000;
 
 const SILENT = "it stopped sending events";
@@ -171,7 +171,10 @@ export class Subscription {
     return renewsNothing || growsOld;
   }
 
-  /** Acknowledges at once if a confirmation waits or an anchor is needed, else at a random moment within seconds. */
+  /**
+   * Acknowledges immediately if a confirmation is waiting or an anchor is needed, and otherwise after a random delay of
+   * a few seconds.
+   */
   #planAck(): void {
     const { core, tracker } = this.#feed;
     if (this.#hasAckFailed || tracker.stream === null) return;

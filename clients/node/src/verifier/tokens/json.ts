@@ -1,6 +1,6 @@
 /**
- * Reads a JSON object so strictly that no two parsers can read it differently: an attacker could use that (RFC 8725,
- * section 2.4).
+ * Parses a JSON object strictly, because attackers can exploit a document that two parsers interpret differently (RFC
+ * 8725, section 2.4).
  */
 import { isUtf8 } from "../../builtins.js";
 
@@ -19,7 +19,7 @@ const INTEGER_MAX = "9007199254740992";
 const HALF_A_PAIR = /\p{Surrogate}/u;
 const NUMBER = /[\d.eE+-]+/y;
 
-/** Whether a text is an integer up to 2^53, written without sign, fraction and exponent. */
+/** Whether a string is an integer up to 2^53, written without a sign, fraction, or exponent. */
 export function isIntegerText(text: string): boolean {
   return DIGITS.test(text) && (text.length < INTEGER_MAX.length || text <= INTEGER_MAX);
 }

@@ -1,11 +1,11 @@
-/** Reads a JWT and checks what does not change: its form, its header, its signature and the types of its claims. */
+/** Parses a JWT and runs the checks that don't depend on time: structure, header, signature, and claim types. */
 import { isInteger, strictObject } from "./json.js";
 import { isKid, type PublicKey } from "./keys.js";
 
 const JWT_MAX_LENGTH = 8192;
 const HEADER_DEPTH_MAX = 4;
 export const CLAIMS_DEPTH_MAX = 16;
-/** The longest time between `iat` and `exp`, seconds. */
+/** The maximum time between `iat` and `exp`. */
 const LIFE_MAX_SECONDS = 3600;
 
 const FORM = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/;
@@ -14,7 +14,7 @@ const SESSION_ID = /^ses_[\w-]{21}[AQgw]$/;
 /** Members that change what a signature means, or where its key comes from. */
 const FORBIDDEN = ["crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"];
 
-/** All claims of an accepted JWT. Besides these it has those that your application has added. */
+/** The claims of an accepted JWT. Any custom claims that your application added are also included. */
 export interface Claims {
   readonly iss: string;
   readonly sub: string;
@@ -30,7 +30,7 @@ export interface Claims {
   readonly nbf?: number;
   /** The index of the log entry that started the session. */
   readonly rev: number;
-  /** The index of the log entry that last changed the session at once. */
+  /** The index of the log entry for the last session change that was applied immediately. */
   readonly curfew_change?: number;
   readonly [name: string]: unknown;
 }
@@ -47,7 +47,7 @@ export interface ParsedJwt {
 /** Why a JWT is refused whatever the time is. The text never has a part of the JWT. */
 export class InvalidJwt extends Error {}
 
-/** Whether a text is a session id. */
+/** Whether a value is a session ID. */
 export function isSessionId(text: unknown): text is string {
   return typeof text === "string" && SESSION_ID.test(text);
 }

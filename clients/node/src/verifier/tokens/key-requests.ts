@@ -1,6 +1,6 @@
 /** Decides when the keys of the cluster must be fetched. */
 
-/** After an unknown key has caused a fetch, other unknown keys cause none for this long, microseconds. */
+/** After an unknown key has caused a fetch, other unknown keys cause none for this long, in microseconds. */
 const PAUSE_US = 30_000_000;
 
 export class KeyRequests {

@@ -3,7 +3,7 @@ import type { JsonWebKey, KeyObject } from "node:crypto";
 import { createPublicKey, verify } from "../../builtins.js";
 import { strictObject } from "./json.js";
 
-/** The largest JWKS that is read, bytes. */
+/** The largest JWKS that is read, in bytes. */
 export const JWKS_MAX_BYTES = 256 * 1024;
 const KEYS_MAX = 64;
 const DEPTH_MAX = 6;
@@ -33,7 +33,7 @@ export type Keys = ReadonlyMap<string, PublicKey>;
 /** A key set that cannot be used as a whole. The previous one stays. */
 export class UnusableKeys extends Error {}
 
-/** Whether a text has the form of a `kid`. */
+/** Whether a value is a well-formed `kid`. */
 export function isKid(text: unknown): text is string {
   return typeof text === "string" && KID.test(text);
 }

@@ -4,11 +4,16 @@ import { hostnameOf, isHandshake, type WebRequest } from "../request.js";
 
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);
 
-/** What pages of other sites may do. */
+/** Settings for cross-site requests. */
 export interface CrossSiteSettings {
-  /** Origins of your own, such as `https://admin.example.com`, whose pages may send requests that change something. */
+  /**
+   * Other origins that you control, such as `https://admin.example.com`, whose pages may send state-changing requests.
+   */
   trustedOrigins?: readonly string[] | undefined;
-  /** Paths to which any site may post a login, such as the callback of a provider. A cross-site request has no user there. */
+  /**
+   * Paths to which any site may post a login, such as an identity provider's callback. Cross-site requests to them have
+   * no user.
+   */
   crossSitePaths?: readonly string[] | undefined;
   /** `SameSite` of the cookie. Default: `none` if a trusted origin is on another site, else `lax`. */
   sameSite?: "lax" | "none" | undefined;

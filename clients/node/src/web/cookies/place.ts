@@ -1,4 +1,7 @@
-/** Tells development from production. A proxy that passes on no `Host` makes both look like plain HTTP to `localhost`. */
+/**
+ * Distinguishes development from production. Behind a proxy that does not forward `Host`, both look like plain HTTP to
+ * `localhost`.
+ */
 import { hostnameOf, type WebRequest } from "../request.js";
 
 /** `unknown`: nothing tells, but the browser accepts a cookie with `Secure` in both places. */

@@ -10,7 +10,7 @@ import type { WebRequest } from "../request.js";
 export interface CookieSettings {
   /** The name of the cookie. Default: `__Host-session`, and `session` on plain HTTP at `localhost`. */
   cookie?: string | undefined;
-  /** `true`: the cookie always has `Secure`. Set it in production. Default: everywhere but in development. */
+  /** If `true`, the cookie is always `Secure`. Set this in production. Default: `Secure` except in development. */
   secure?: boolean | undefined;
   /** Also sends the cookie to the subdomains of this domain, such as `example.com`. */
   domain?: string | undefined;
@@ -114,7 +114,7 @@ function findUnder(names: readonly string[], request: WebRequest): FoundCookie[]
   return found.filter(({ token }) => isSessionToken(token)).slice(0, COOKIES_MAX);
 }
 
-/** Whether a text looks like a session token of Curfew. */
+/** Whether a string looks like a Curfew session token. */
 export function isSessionToken(text: string): boolean {
   return /^cft_[\w-]{16,252}$/.test(text);
 }

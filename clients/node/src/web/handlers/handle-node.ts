@@ -82,7 +82,7 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
 function endWithSession(request: IncomingMessage, response: ServerResponse, session: RequestSession, isEvents: boolean): void {
   const cut = (reason: unknown): void => {
     if (response.writableEnded || response.destroyed) return;
-    // The handler may write again before it sees `close`. Without a listener, that would end the process.
+    // The handler may write again before it sees `close`. Without a listener, that error would crash the process.
     response.on("error", () => undefined);
     if (isEvents) response.end();
     else breakOff(request, response, reason as Error);

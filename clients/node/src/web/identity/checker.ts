@@ -32,8 +32,8 @@ export interface Login {
 }
 
 /**
- * Finds the session of a credential: in memory if its JWT is known and valid, else with one request to a node. Requests
- * that wait for the same session share it.
+ * Resolves a credential to its session: in memory if its JWT is cached and valid, and otherwise with one request to a
+ * node. Concurrent requests for the same session share that request.
  */
 export class SessionChecker {
   readonly cookieEnds = new CookieEnds();

@@ -5,7 +5,7 @@ const MEMORY_BYTES_MAX = 32 * 1024 * 1024;
 /** What an entry needs besides its JWT: its key and its place in the map. */
 const ENTRY_BYTES = 200;
 
-/** Keeps the present JWT of each session. It forgets the sessions first whose last request is the longest ago. */
+/** Caches each session's current JWT, evicting the least recently used sessions first. */
 export class JwtMemory {
   readonly #jwts = new Map<string, string>();
   readonly #bytesMax: number;

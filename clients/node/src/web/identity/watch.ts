@@ -17,9 +17,9 @@ export interface WatchEvents {
 }
 
 /**
- * Follows the session of a stream or a WebSocket until it ends: it hears of revocations and changes from the verifier, and
- * renews the JWT, because a node does not announce the end of a lifetime. While no node responds, the session goes on until
- * its JWT expires.
+ * Tracks the session of a stream or WebSocket until it ends. The verifier reports revocations and changes, and the
+ * watch also renews the JWT because nodes do not announce expirations. While no node responds, the session is treated
+ * as active until its JWT expires.
  */
 export class SessionWatch {
   readonly #checker: SessionChecker;

@@ -7,7 +7,10 @@ export function isOfNext(name: string): boolean {
   return name.startsWith("app/") || name === "proxy.js";
 }
 
-/** Writes programs of docs/use/node.md and README.md into an empty folder, with the built package beside them. Returns their names. */
+/**
+ * Writes the examples from docs/use/node.md and README.md to an empty directory, along with the built package. Returns
+ * their names.
+ */
 export async function writePrograms(folder: string, isWanted: (name: string) => boolean): Promise<string[]> {
   await rm(folder, { recursive: true, force: true });
   const installed = join(folder, "node_modules/curfew");
@@ -23,7 +26,7 @@ export async function writePrograms(folder: string, isWanted: (name: string) => 
   return programs.map(([name]) => name);
 }
 
-/** The program of docs/use/verifiers.md, which expects a variable `jwt`. */
+/** The example from docs/use/verifiers.md, which expects a `jwt` variable. */
 export async function verifierProgram(): Promise<string> {
   const [program] = blocks(await readFile("../../docs/use/verifiers.md", "utf8"));
   assert.ok(program !== undefined, "the page has no program for Node");

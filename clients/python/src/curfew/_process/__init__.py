@@ -1,4 +1,4 @@
-"""What belongs to one process, and what stands in for the cluster in tests."""
+"""Per-process state, and the hook for the fake cluster in tests."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ stand_in: Routes | None = None
 
 
 class PerProcess(Generic[T]):
-    """A value that each process makes when it first needs it. Each stand-in gets a value of its own too.
+    """A value that is created lazily, once per process and once per fake cluster.
 
-    It compares the id of the process, because uWSGI forks without the hooks of Python. It has no lock, because a fork
-    may copy a lock that is held. So ``make`` may run twice, and must start nothing.
+    It compares process IDs because uWSGI forks without running Python's fork hooks. It uses no lock, because a fork
+    could copy a held lock. As a result, ``make`` may run twice and must not start anything.
     """
 
     def __init__(self, make: Callable[[], T]) -> None:
@@ -55,8 +55,8 @@ def _uwsgi() -> Any:
 def is_uwsgi_master() -> bool:
     """Whether uWSGI will fork its workers from this process.
 
-    No other thread may run then. uWSGI 2.0.21 forks without holding the lock of the interpreter. If another thread has
-    it at that moment, the worker waits for it for ever.
+    If so, no other thread may run. uWSGI 2.0.21 forks without holding the interpreter lock, so if another thread holds
+    the lock at that time, the worker waits for it forever.
     """
     uwsgi = _uwsgi()
     if uwsgi is None or uwsgi.worker_id() != 0:

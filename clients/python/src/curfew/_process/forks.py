@@ -1,7 +1,7 @@
-"""Keeps forks and work in OpenSSL apart.
+"""Prevents forks while a thread is inside OpenSSL.
 
-OpenSSL holds locks of the whole process while it makes a context or shakes hands, and Python lets other threads run
-meanwhile. If one of them forks, the child has a copy of a held lock, and hangs at its first connection.
+OpenSSL holds process-wide locks while it creates a context or performs a handshake, and Python lets other threads run
+in the meantime. If one of them forks, the child inherits a held lock and hangs on its first connection.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def enter_openssl() -> None:
 
 
 def leave_openssl() -> None:
-    """Lets forks go on, if this thread has entered."""
+    """Allows forks again, if this thread had entered OpenSSL."""
     _leave(_in_openssl)
 
 

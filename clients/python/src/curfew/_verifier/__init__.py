@@ -1,5 +1,5 @@
-"""The verifier behind :class:`curfew.Verifier`, by verifier/docs/feed-protocol.md.
+"""The implementation of :class:`curfew.Verifier`, as specified in verifier/docs/feed-protocol.md.
 
-``core`` and ``tracker`` decide everything. They get readings of the clocks and the bytes of the nodes, and do no
-I/O. ``follower`` has the threads, and ``clock`` reads the clocks.
+``core`` and ``tracker`` make all decisions from clock readings and the bytes that nodes send, and perform no I/O.
+``follower`` runs the threads, and ``clock`` reads the clocks.
 """

@@ -1,4 +1,4 @@
-"""The thread that sends what is due beside the stream: acknowledgements, and requests for the keys and the issuer."""
+"""The thread that sends acknowledgements and fetches the keys and the issuer while the stream is open."""
 
 from __future__ import annotations
 

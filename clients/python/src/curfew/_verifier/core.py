@@ -1,10 +1,10 @@
-"""Decides whether a JWT is accepted, and stores what the nodes report.
+"""Decides whether to accept a JWT, and stores the state that nodes report.
 
-The order of the steps matters: a verification first reads the clocks, then checks the lease, and looks for revocations
-after that. In the other direction, revocations are stored first, and the lease is renewed after that. So a thread that
-is suspended anywhere decides by what was known at its own reading of the clocks, or by more.
+The order matters. Verification reads the clocks, checks the lease, and then looks up revocations. Updates run in the
+opposite order: revocations are stored before the lease is renewed. A thread that is suspended at any point therefore
+sees at least the revocations that were known when it read the clocks.
 
-Verifying threads take no lock. The changes are made one after the other; the caller sees to that.
+Verifying threads take no lock. The caller must serialize updates.
 """
 
 from __future__ import annotations
@@ -110,8 +110,8 @@ class Core:
             if code is not None:
                 raise _refused(code)
             seen.news = news
-        # A thread may have been suspended since its reading of the clocks. If revocations were deleted meanwhile, this
-        # look-up may have missed one.
+        # The thread may have been suspended since it read the clocks. If revocations were deleted in the meantime, this
+        # lookup may have missed one.
         if revocations.cleared != cleared or revocations.swept_us > boot_us + KEPT_LONGER_US:
             raise self._stale(now)
         claims = seen.claims
@@ -216,7 +216,7 @@ class Core:
         self._time_in_doubt = True
 
     def renew(self, lease: Lease, now: Reading) -> None:
-        """Renews the lease, unless the present one lasts longer. All revocations before it must be stored."""
+        """Renews the lease unless the current one lasts longer. All earlier revocations must already be stored."""
         self.lease = max(lease, self.lease)
         self.sweep(now)
 

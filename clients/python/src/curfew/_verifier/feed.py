@@ -1,4 +1,4 @@
-"""What the threads of a verifier share: the core, the tracker, and the requests that they send."""
+"""State shared by a verifier's threads: the core, the tracker, and the requests that they send."""
 
 from __future__ import annotations
 

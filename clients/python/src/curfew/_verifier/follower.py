@@ -1,4 +1,4 @@
-"""The thread that follows one node after the other."""
+"""The thread that follows the feed, one node at a time."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class Follower:
         _interrupt(self.response)
 
     def abandon(self) -> None:
-        """Closes the socket that a forked child has inherited. Else the node waits for the stream of its parent."""
+        """Closes the socket that a forked child inherited, so that the node does not wait on the parent's stream."""
         if stream := _socket(self.response):
             stream.close()
 

@@ -1,4 +1,4 @@
-"""Takes a JWT apart, and checks its claims. Whether its signature is right, ``keys`` decides."""
+"""Parses a JWT and checks its claims. ``keys`` checks the signature."""
 
 from __future__ import annotations
 
@@ -127,13 +127,13 @@ def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, le
 
 
 def change_of(claims: dict[str, Any]) -> int:
-    """The log index of the last change that the JWT knows. Another value than an integer counts as none."""
+    """The log index of the last session change that the JWT reflects. A non-integer value means no change."""
     change = claims.get("curfew_change")
     return change if type(change) is int and 0 <= change <= INTEGER_MAX else 0
 
 
 def _audiences(aud: object) -> list[str]:
-    """The names in ``aud``; none if one of them is no text or empty."""
+    """The names in ``aud``, or an empty list if any of them is not a non-empty string."""
     names: list[Any] = aud if isinstance(aud, list) else [aud]
     return names if all(isinstance(name, str) and name for name in names) else []
 

@@ -170,10 +170,10 @@ _SAMPLE = {
 
 @functools.cache
 def prepare_reading() -> None:
-    """Reads a key of each kind. Call it before a thread starts that reads keys.
+    """Reads one key of each type. Call this before starting a thread that reads keys.
 
-    For its first key, cryptography imports modules while it holds locks. A process that is forked meanwhile would wait
-    for these for ever.
+    cryptography imports modules while holding locks when it reads its first key. A process forked at that time would
+    wait for those locks forever.
     """
     for _, _, read in _ALGORITHMS.values():
         with contextlib.suppress(UnsupportedAlgorithm):  # `_read_key` reports that, if the cluster has such a key.

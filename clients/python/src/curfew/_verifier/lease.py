@@ -1,7 +1,7 @@
-"""Calculates how long a verifier may accept JWTs without a further message.
+"""Calculates how long a verifier may accept JWTs without receiving another message.
 
-The boot clocks of a node and of this machine share only their rate. A response that echoes the nonce of a request ties
-them together: the node wrote it after the request had left. The time at which a message arrives is never used.
+The node's boot clock and this machine's run at the same rate but have unrelated origins. A response that echoes a
+request's nonce relates them, because the node wrote it after the request was sent. Arrival times are never used.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads the messages of a node. Unknown members are ignored; a revocation that cannot be read is an error."""
+"""Parses messages from a node. Unknown fields are ignored, but an unreadable revocation is an error."""
 
 from __future__ import annotations
 
@@ -65,12 +65,12 @@ class Revocation(NamedTuple):
     below: int
     """It ends what has a lower ``rev``, or for ``change`` a lower ``curfew_change``."""
     spared: str | None
-    """The session that goes on."""
+    """The session that is exempt from the revocation."""
     keep_ms: int
 
 
 class Message:
-    """A JSON object of a node, whose members are checked when they are read."""
+    """A JSON object from a node. Its fields are validated as they are read."""
 
     def __init__(self, text: str | bytes) -> None:
         try:
@@ -83,15 +83,15 @@ class Message:
         return _integer(self.members, name)
 
     def text(self, name: str) -> str:
-        """A text."""
+        """A string."""
         return _text(self.members, name)
 
     def optional_text(self, name: str) -> str | None:
-        """A text, or ``None`` if it is absent or null."""
+        """A string, or ``None`` if the field is absent or null."""
         return None if self.members.get(name) is None else _text(self.members, name)
 
     def position(self) -> Position:
-        """The member ``position``."""
+        """The ``position`` field."""
         return Position.read(self.members.get("position"))
 
     def pulse(self) -> Pulse:
@@ -110,7 +110,7 @@ class Message:
         )
 
     def revocations(self) -> list[Revocation]:
-        """The member ``revocations``."""
+        """The ``revocations`` field."""
         revocations = self.members.get("revocations")
         if not isinstance(revocations, list) or not all(isinstance(it, dict) for it in revocations):
             raise FeedError("`revocations` must be a list of objects")
@@ -184,4 +184,4 @@ _TYPED = {
     "kid": _text,
     "reason": _text,
 }
-"""The members of a revocation that have their types even if its scope does not need them."""
+"""Revocation fields that are type-checked even if the scope does not use them."""

@@ -1,7 +1,7 @@
-"""The revocations that a verifier knows, each for as long as a JWT that it ends may live.
+"""Stores each revocation for as long as a JWT that it covers can be valid.
 
-The memory is bounded. When it is full, the caller must stop renewing the lease, so no revocation that may still be
-needed is deleted. Verifying threads read it without a lock: each step of a change leaves it complete.
+The memory is bounded. When it is full, the caller must stop renewing the lease, so a revocation that may still be
+needed is never deleted. Verifying threads read it without a lock, because every step of an update leaves it complete.
 """
 
 from __future__ import annotations
@@ -150,9 +150,9 @@ class Revocations:
         return None
 
     def sweep(self, now_us: int, over_us: int, published: frozenset[str]) -> bool:
-        """Deletes some of what ended before ``over_us``. Returns whether there was any.
+        """Deletes some entries that expired before ``over_us``. Returns whether there were any.
 
-        A withdrawn key stays while the key set has it, because a thief can sign JWTs with any expiry.
+        A withdrawn key is retained while it is in the key set, because an attacker can sign JWTs with any expiration.
         """
         before = len(self)
         self.swept_us = now_us

@@ -1,7 +1,7 @@
-"""The thread that looks for a better node while the stream is silent or does not keep the verifier fresh.
+"""The thread that probes for a better node while the stream is silent or does not keep the verifier fresh.
 
-The stream stays open meanwhile. The node, or this process, may only have had no processor for a while. A new stream
-would not help then, and each closed stream makes confirmations wait for a whole lease.
+The stream stays open during the search, because the node or this process may just have been starved of CPU. A new
+stream would not help in that case, and every closed stream makes confirmed revocations wait for a full lease.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ TIMEOUT_MAX_SECONDS = 4.0
 LATE_MAX_SECONDS = 0.1
 """How late a wait may end in a process that has enough processor time."""
 MARGIN_SECONDS = 0.25
-"""How much a node must be ahead of the verifier to be better, and how long the stream may then take to recover.
+"""How far ahead of the verifier a node must be to count as better, and how long the stream then has to recover.
 
-After an election, the nodes become fresh one after the other.
+The margin is needed because nodes become fresh at different times after an election.
 """
 
 
 @dataclass
 class StreamHealth:
-    """What the follower and the scout know of one open stream."""
+    """The state of one open stream, shared by the follower and the node probe."""
 
     nodes: list[str]
     """All nodes. The one that is followed is the last."""
@@ -49,7 +49,7 @@ class StreamHealth:
     """Whether its heartbeats do not keep the verifier fresh."""
     is_closed: bool = False
     better: str | None = None
-    """The node for which the scout has ended the stream."""
+    """The better node that the probe found before closing the stream."""
     changed: threading.Event = field(default_factory=threading.Event)
     """Set when ``is_behind`` or ``is_closed`` has become true."""
 
@@ -87,7 +87,7 @@ class Scout:
         return not self._health.is_closed and (self._health.is_behind or self._patience_left() <= 0)
 
     def _goes_on_after(self, seconds: float, *, is_overdue: bool) -> bool:
-        """Waits, and returns whether the search goes on.
+        """Waits, and returns whether the search should continue.
 
         If the wait ends late, this process is the slow one, and more requests or a new stream would only make it
         slower. It must still leave a dead node in the end.

@@ -1,4 +1,4 @@
-"""Reads the JSON of JWTs, key sets and messages. A text that two parsers could read differently is refused."""
+"""Parses the JSON in JWTs, key sets, and messages, and rejects input that parsers could interpret differently."""
 
 from __future__ import annotations
 

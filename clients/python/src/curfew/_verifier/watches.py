@@ -24,7 +24,7 @@ class Watch(NamedTuple):
 
 
 def claims_of(session: VerifiedSession) -> Claims:
-    """What the look-up of revocations needs."""
+    """The claims needed for a revocation lookup."""
     claims = session.claims
     change, expires_ms = change_of(claims), claims["exp"] * 1000
     return Claims(claims, session.user_id, session.session_id, claims["rev"], change, session.kid, 0, expires_ms)

@@ -1,7 +1,7 @@
-"""Tests of your application without a cluster and without an API key.
+"""Lets you test your application without a cluster or an API key.
 
-While a :class:`StandIn` is active, all middleware, clients and verifiers of the process use it in place of the nodes.
-Guards, cookies and streams run as in production. With pytest, take the fixture ``curfew``.
+While a :class:`StandIn` is active, all middleware, clients, and verifiers in the process use it instead of the nodes.
+Guards, cookies, and streams run as in production. With pytest, use the ``curfew`` fixture.
 
 :func:`start_node` starts a real node instead.
 """
@@ -59,9 +59,9 @@ class StandIn:
         factors: Iterable[str | Mapping[str, str]] = ("pwd",),
         **members: Any,
     ) -> Login:
-        """Starts a session, and gives its cookie to a test client of Django, Flask, Starlette, Litestar or httpx.
+        """Creates a session and sets its cookie on a Django, Flask, Starlette, Litestar, or httpx test client.
 
-        ``members`` are those of :meth:`curfew.Client.start`, such as ``ttl_seconds``.
+        ``members`` are the options of :meth:`curfew.Client.start`, such as ``ttl_seconds``.
         """
         if _process.stand_in is not self._routes:
             raise RuntimeError("this StandIn is not active; use it in a `with` block")
@@ -74,7 +74,7 @@ class StandIn:
         return Login(user_id, record.session["session_id"], record, self._routes)
 
     def revoke(self, user_id: str) -> None:
-        """Ends all sessions of a user."""
+        """Revokes all sessions of a user."""
         Client().revoke(user_id=user_id)
 
     def change(self, user_id: str, *, claims: dict[str, Any]) -> None:
@@ -90,7 +90,7 @@ class StandIn:
 
     @property
     def is_available(self) -> bool:
-        """Set it to ``False``, and no node answers: calls raise ``Unavailable`` at once, and verifiers are stale."""
+        """Set to ``False`` to simulate an outage: calls raise ``Unavailable`` immediately, and verifiers are stale."""
         return self._routes.store.feeds.is_available
 
     @is_available.setter
@@ -109,7 +109,7 @@ class Login:
 
     @property
     def session_token(self) -> str:
-        """The present session token."""
+        """The current session token."""
         return self._record.token
 
     @property
@@ -119,7 +119,7 @@ class Login:
 
     @property
     def jwt(self) -> str:
-        """A JWT with the present claims, for ``CURFEW_AUDIENCE`` and for each verifier that is in use."""
+        """A JWT with the current claims, valid for ``CURFEW_AUDIENCE`` and for every verifier in use."""
         return self._routes.store.sign(self._record, None)
 
     @property
@@ -128,12 +128,12 @@ class Login:
         return self._record.is_active
 
     def revoke(self) -> None:
-        """Ends this session."""
+        """Revokes this session."""
         Client().revoke(session_id=self.session_id)
 
 
 def install() -> StandIn:
-    """Starts a stand-in for the rest of the process. Call it before modules that make a ``Client()`` are imported."""
+    """Activates a fake cluster for the whole process. Call it before importing modules that create a ``Client()``."""
     return StandIn().__enter__()
 
 

@@ -40,16 +40,16 @@ rm -rf "$0" || { sleep 1; rm -rf "$0"; }
 def start_node(
     *, redis: bool = False, program: str | os.PathLike[str] | None = None, settings: Mapping[str, str] | None = None
 ) -> RunningNode:
-    """Starts a real node, and waits until it is ready. It ends with its ``with`` block, or else with this process.
+    """Starts a real node and waits until it is ready. It stops when its ``with`` block or this process exits.
 
     Args:
-        redis: Opens the listener for clients of Redis too, and its Sentinel.
-        program: The path of ``curfew``. Else ``CURFEW_BIN`` counts, then the package ``curfew-server``, then ``PATH``.
-        settings: Environment variables for the node, such as ``CURFEW__LOG__LEVEL``. It inherits none of Curfew's.
+        redis: Also opens the Redis-compatible endpoint and its Sentinel.
+        program: The path of ``curfew``. Default: ``CURFEW_BIN``, then the ``curfew-server`` package, then ``PATH``.
+        settings: Environment variables for the node, such as ``CURFEW__LOG__LEVEL``. It inherits no Curfew variables.
 
     Raises:
-        FileNotFoundError: There is no program.
-        RuntimeError: The node does not start. The message has the end of its log.
+        FileNotFoundError: The binary was not found.
+        RuntimeError: The node failed to start. The message includes the end of its log.
     """
     if _process.stand_in is not None:
         raise RuntimeError("a StandIn is active, so no client would reach the node; start the node outside of it")
@@ -57,7 +57,7 @@ def start_node(
 
 
 class RunningNode:
-    """A node in a process of its own.
+    """A node that runs in a separate process.
 
     Attributes:
         url: The address of the HTTP API.
@@ -91,9 +91,9 @@ class RunningNode:
 
     @property
     def environment(self) -> dict[str, str]:
-        """All variables that connect an application.
+        """The environment variables that connect an application.
 
-        Those that do not apply are empty, so none of a real cluster stays in force.
+        Unused variables are empty, so that they override those of a real cluster.
         """
         return {
             "CURFEW_URL": self.url,

@@ -1,4 +1,4 @@
-"""The fixture for pytest. It does nothing in a test that does not take it."""
+"""The pytest fixture. It has no effect on tests that don't request it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Internal. The routes of the HTTP API that a stand-in has."""
+"""Internal. The HTTP API routes that the fake cluster implements."""
 
 from __future__ import annotations
 

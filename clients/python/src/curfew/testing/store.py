@@ -1,4 +1,4 @@
-"""Internal. The sessions of a stand-in, under the default policy of a cluster."""
+"""Internal. The fake cluster's sessions, under the default policy."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ LEVELS = {
 
 @dataclass
 class Record:
-    """A session, and what a node keeps beside it."""
+    """A session and the additional state that a node stores for it."""
 
     session: dict[str, Any]
     token: str
     rev: int
     has_audience: bool
-    """Without an audience of its own, the session is for each service that asks."""
+    """Whether an audience was specified. If not, the session is valid for any service that asks."""
     idle_timeout_seconds: int | None = None
     change: int = 0
 

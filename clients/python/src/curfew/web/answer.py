@@ -1,4 +1,4 @@
-"""Internal. Responses that this package sends by itself."""
+"""Internal. Responses that this package generates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all requests of an application share.
+"""State shared by all of an application's requests.
 
 Internal, except for :class:`WebOptions`.
 """
@@ -38,7 +38,7 @@ _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-
 
 
 class WebOptions(SettingsOptions, total=False):
-    """What you can set. Without any of it, the environment decides."""
+    """The available settings. Those that are omitted come from the environment or a default."""
 
     cookie: str | None
     """The name of the cookie. By default ``__Host-session``, and ``session`` on ``http://localhost``."""
@@ -47,15 +47,15 @@ class WebOptions(SettingsOptions, total=False):
     trusted_origins: Iterable[str]
     """Other sites whose pages may send forms and open WebSockets here, such as ``https://app.example.com``."""
     secure: bool | None
-    """Whether the cookie has ``Secure``. By default it has, except in development."""
+    """Whether the cookie is ``Secure``. By default, it is except in development."""
     same_site: Literal["lax", "none"] | None
     """By default ``lax``, and ``none`` if a trusted origin is on another site."""
     cross_site_paths: Iterable[str]
     """Paths to which any site may post a login, such as the callback of a provider."""
     login_url: str | None
-    """Where a browser goes if a page needs a login. By default, it gets a response with 401."""
+    """Where to redirect a browser when a page requires a login. By default, the response is 401."""
     check_caches: bool
-    """Whether the start proves that the framework's cache stores no page of a user. By default, it does."""
+    """Whether to verify at startup that the framework's cache stores no user-specific pages. Enabled by default."""
 
 
 class WebSettings:

@@ -45,7 +45,7 @@ def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
 
 
 def _refuse_dependency_as_input(dependant: Any) -> None:
-    """FastAPI sees the dependency in ``UserId`` only if that is the whole type. Else the visitor gives the value."""
+    """FastAPI sees the ``UserId`` dependency only if it is the entire type. Otherwise the client supplies the value."""
     for field in (*dependant.path_params, *dependant.query_params, *dependant.body_params):
         if _has_dependency(field.field_info.annotation) or _has_dependency(field.field_info.default):
             raise wrong_setting(

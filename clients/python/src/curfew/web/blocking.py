@@ -44,19 +44,19 @@ class Session(Visitor):
         self.steps = AsyncSession(web, state, web.nodes)
 
     def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
-        """Starts a session, and sets the cookie. Check the password first. An earlier session of this browser ends."""
+        """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         run(self.steps.login(user_id, **options))
 
     def logout(self) -> None:
-        """Ends this session, and deletes the cookie."""
+        """Revokes this session and deletes the cookie."""
         run(self.steps.logout())
 
     def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Ends all sessions of the user, except this one if ``keep_this`` is true."""
+        """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
         run(self.steps.logout_everywhere(keep_this=keep_this))
 
     def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> None:
-        """Asks for a login that is strong (``aal2``) or recent enough.
+        """Requires a login that is strong (``aal2``) or recent enough.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
@@ -64,7 +64,7 @@ class Session(Visitor):
         run(self.steps.require(acr=acr, max_age_seconds=max_age_seconds, **unknown))
 
     def extend(self, seconds: int) -> None:
-        """Lets the session and its cookie last for this many seconds from now, unless they last longer already."""
+        """Extends the session and its cookie to this many seconds from now, unless they already last longer."""
         run(self.steps.extend(seconds))
 
     def add_factor(self, method: str) -> None:
@@ -72,12 +72,12 @@ class Session(Visitor):
         run(self.steps.add_factor(method))
 
     def change(self, **changes: Unpack[ChangeRequest]) -> None:
-        """Changes ``claims`` or ``attributes`` of the session. With ``apply="now"``, its earlier JWTs end at once."""
+        """Changes the session's ``claims`` or ``attributes``. ``apply="now"`` invalidates earlier JWTs immediately."""
         run(self.steps.change(**changes))
 
     @property
     def ended(self) -> bool:
-        """Whether the session has ended. Ask before each part of a long response."""
+        """Whether the session has ended. Check this before each chunk of a streaming response."""
         return not run(self.steps.goes_on())
 
     def until_ended(self, parts: Iterable[T]) -> Iterator[T]:

@@ -1,6 +1,6 @@
-"""Internal. Proves at the start that a framework's cache stores no page that has read the session.
+"""Internal. Verifies at startup that a framework's cache stores no page that has read the session.
 
-The frameworks have no hook for this rule, so the package changes their private parts. A new version may move them.
+The frameworks have no hook for this rule, so the package patches their internals, which a new version may change.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Internal. The headers that keep the page of one user from another."""
+"""Internal. Headers that prevent caches from serving one user's page to another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Internal. Notes the calls of a session, so that the response shows an error or a missing ``await``."""
+"""Internal. Tracks calls on a session, so that the response can report an error or a missing ``await``."""
 
 from __future__ import annotations
 

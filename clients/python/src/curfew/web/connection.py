@@ -1,8 +1,8 @@
 """Internal. Resets the TCP connection of a response.
 
-A body without chunks and without a length ends when its connection closes. So it is with HTTP/1.0, which nginx speaks
-by default, and always under uWSGI. Only a reset then tells the client that the body is not complete. Neither WSGI nor
-ASGI has a call for it, so this module knows where the usual servers keep their socket.
+A body that is not chunked and has no length ends when its connection closes. This applies to HTTP/1.0, which nginx uses
+by default, and always under uWSGI. In that case, only a reset tells the client that the body is incomplete. Neither
+WSGI nor ASGI has an API for resets, so this module knows where the common servers keep their sockets.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
     """The connection of this request, if the frame is that of its task."""
     if frame.f_code.co_name == "run_asgi":
         cycle = frame.f_locals["self"]
-        # Each connection has an object of its own for this address.
+        # Each connection has a separate object for this address.
         return cycle.transport if scope["server"] and cycle.scope["server"] is scope["server"] else None
     if frame.f_code.co_name == "_handle" and frame.f_globals["__name__"].startswith("hypercorn."):
         stream = frame.f_locals["send"].__self__

@@ -1,4 +1,4 @@
-"""Internal. How a long response ends with its session."""
+"""Internal. Terminates a streaming response when its session ends."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from .state import LoginState
 
 GRACE_SECONDS = 1.0
-"""How long a download may go on after its session."""
+"""How long a download may continue after its session has ended."""
 SERVER_LOGS = ("uvicorn.error", "hypercorn.error", "gunicorn.error", "daphne.server", "waitress")
 
 
@@ -27,7 +27,7 @@ class SessionHasEnded(ConnectionResetError):
 
 
 def end_response(state: LoginState) -> None:
-    """Returns if the response may simply end. Else it raises, so that no client takes the body for complete."""
+    """Returns if the response can end normally. Otherwise raises, so that no client treats the body as complete."""
     if not state.has_begun:
         state.error = state.end or LoginRequired("log in first", code="token_missing", status=401)
         raise state.error

@@ -1,4 +1,4 @@
-"""Internal. The page "your devices": a user sees where he is logged in, and ends sessions."""
+"""Internal. The "Your devices" page, where users list and revoke their sessions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .session import AsyncSession
 
 BODY_MAX = 4096
-"""The longest body that a request to the page can have, bytes."""
+"""The maximum size of a request body for this page."""
 
 
 async def devices(session: AsyncSession, body: bytes) -> Answer:

@@ -1,4 +1,4 @@
-"""Internal. What a guard asks of a login."""
+"""Internal. The requirements that a guard places on a login."""
 
 from __future__ import annotations
 

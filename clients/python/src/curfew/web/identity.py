@@ -1,4 +1,4 @@
-"""Internal. Who a credential stands for. This is the one place that decides it."""
+"""Internal. Resolves a credential to a user. No other module makes this decision."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class TokenRefused(LoginRequired):
 
 
 class Identifier:
-    """Checks credentials: in memory if possible, else with one request to a node."""
+    """Checks credentials in memory if possible, and otherwise with one request to a node."""
 
     def __init__(self, verifier: LazyVerifier, settings: Settings) -> None:
         self._verifier = verifier

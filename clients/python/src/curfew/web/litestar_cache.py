@@ -41,7 +41,7 @@ def keep_pages_of_users_out() -> None:
 
 
 async def prove() -> None:
-    """Tries ``cache=`` in an application of its own."""
+    """Tests ``cache=`` in a separate application."""
     with prove_cache("Litestar") as trial:
         from litestar import Litestar, get
 

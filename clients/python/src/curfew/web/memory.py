@@ -1,4 +1,4 @@
-"""Internal. The present JWT of each session token that this process has seen lately."""
+"""Internal. Caches the current JWT of each session token that this process has seen recently."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Internal. How the decisions of this package reach the nodes: from a thread, or from an event loop.
+"""Internal. Lets the package's logic call the nodes from either a thread or an event loop.
 
-The decisions are coroutines, written once. Under asyncio they await an :class:`~curfew.AsyncClient`. In a thread,
-:func:`run` drives the same coroutines, and each call simply blocks.
+The logic is written once, as coroutines. Under asyncio, they await an :class:`~curfew.AsyncClient`. In a thread,
+:func:`run` drives the same coroutines, and each call blocks.
 """
 
 from __future__ import annotations
@@ -150,7 +150,7 @@ class AsyncNodes:
         """Does the work, or waits for the same work of another request."""
         flying, is_first = self._flights.join(key)
         if is_first:
-            # A task of its own: if this request is cancelled, the others still get the result.
+            # Use a separate task, so that other requests still get the result if this one is canceled.
             task = asyncio.create_task(self._fly(key, flying, work))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)

@@ -41,25 +41,25 @@ LOOK_SECONDS = 1.0
 
 
 class LoginOptions(TypedDict, total=False):
-    """What else a new session gets; docs/reference/openapi.json explains the members."""
+    """Options for a new session. See docs/reference/openapi.json for the fields."""
 
     factors: Iterable[str | FactorRequest]
     """The factors that you have verified, such as ``["pwd"]``."""
     claims: Mapping[str, Any]
     """Claims for each JWT, such as a role."""
     attributes: Mapping[str, Any]
-    """Data that the session keeps, beside ``user_agent`` and ``ip_address``."""
+    """Data to store with the session, in addition to ``user_agent`` and ``ip_address``."""
     actor: Mapping[str, str]
-    """``{"reason": "ticket 4711"}``: the user of the present session acts as this user."""
+    """Makes the current session's user impersonate this user: ``{"reason": "ticket 4711"}``."""
     id_token: str
-    """The ID token of your login provider, after you have checked it. A logout there then ends the session."""
+    """The verified ID token from your identity provider. A logout at the provider then revokes the session."""
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
 
 
 class AsyncSession(Visitor):
-    """The session of a request, for asyncio. If a call lacks its ``await``, the response is an error."""
+    """A request's session, for asyncio. If a call is not awaited, the request fails with an error."""
 
     def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
         super().__init__(state)
@@ -68,7 +68,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
-        """Starts a session, and sets the cookie. Check the password first. An earlier session of this browser ends."""
+        """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         if not isinstance(user_id, str) or not user_id:
             raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
         self.web.refuse_cross_site(self.state.request)
@@ -87,7 +87,7 @@ class AsyncSession(Visitor):
         self._set_cookie(answer)
 
     async def _end_retired(self, reason: str) -> None:
-        """Else these sessions would be back when ``domain`` gets its earlier value."""
+        """These sessions would otherwise return if ``domain`` were changed back."""
         for token in self.state.retired_tokens:
             await self._nodes.client.revoke(session_token=token, reason=reason)
         self.state.retired_tokens = []
@@ -99,7 +99,7 @@ class AsyncSession(Visitor):
         return next(iter(self.state.tokens), bearer if bearer and is_session_token(bearer) else None)
 
     async def _start(self, user_id: str, members: Any, earlier: str | None) -> SessionAnswer:
-        """Starts a session in place of the earlier one, which goes on if the node refuses."""
+        """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
         client = self._nodes.client
         if earlier is not None:
             try:
@@ -120,7 +120,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def logout(self) -> None:
-        """Ends each session that the request shows, and deletes the cookie."""
+        """Revokes every session that the request presents, and deletes the cookie."""
         state, client = self.state, self._nodes.client
         identity, bearer = state.read(), state.bearer
         if state.tokens or state.retired_tokens:
@@ -147,7 +147,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Ends all sessions of the user, except this one if ``keep_this`` is true."""
+        """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
         identity = self.state.logged_in()
         user_id, session_id = identity.session.user_id, identity.session.session_id
         if keep_this:
@@ -160,7 +160,7 @@ class AsyncSession(Visitor):
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
     ) -> Coroutine[Any, Any, None]:
-        """Asks for a login that is strong (``aal2``) or recent enough.
+        """Requires a login that is strong (``aal2``) or recent enough.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
@@ -188,7 +188,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def extend(self, seconds: int) -> None:
-        """Lets the session and its cookie last for this many seconds from now, unless they last longer already."""
+        """Extends the session and its cookie to this many seconds from now, unless they already last longer."""
         token = self.state.logged_in().token
         if token is None:
             raise LoginRequired("send the session token instead of a JWT", code="token_missing", status=401)
@@ -205,7 +205,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
-        """Changes ``claims`` or ``attributes`` of the session. With ``apply="now"``, its earlier JWTs end at once."""
+        """Changes the session's ``claims`` or ``attributes``. ``apply="now"`` invalidates earlier JWTs immediately."""
         identity = self.state.logged_in()
         if changes.get("add_factor"):
             self._must_take_cookie()

@@ -1,4 +1,4 @@
-"""Internal. Who has sent a request."""
+"""Internal. The login state of a request."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ class Visitor:
         self.state = state
 
     def __bool__(self) -> bool:
-        """Always true, so it is no guard. A visitor brings a warning."""
+        """Always true, so it cannot be used as a guard. Warns if nobody is logged in."""
         if self.user_id is None:
             warnings.warn("this session is truthy, but nobody is logged in; check its user_id", stacklevel=2)
         return True
@@ -174,7 +174,7 @@ class Visitor:
 
     @property
     def jwt(self) -> str | None:
-        """The present JWT, for calls to other services."""
+        """The current JWT, for calls to other services."""
         identity = self.state.read()
         return identity.jwt if identity else None
 
@@ -186,6 +186,6 @@ class Visitor:
 
     @property
     def actor(self) -> str | None:
-        """The staff member who acts as the user."""
+        """The staff member who is impersonating the user."""
         act = (self.claims or {}).get("act")
         return str(act["sub"]) if isinstance(act, dict) and "sub" in act else None

@@ -1,4 +1,4 @@
-//! The ways in which the node of an application fails.
+//! The ways in which an application's node can fail.
 
 use crate::faults::Silence;
 use cluster_tests::clock;
@@ -18,7 +18,7 @@ pub(super) enum Fault {
     Kill,
     /// SIGSTOP.
     Pause,
-    /// The node hears no other node. Clients still reach it.
+    /// The node is partitioned from the other nodes, but clients can still reach it.
     Cut,
     /// SIGKILL, and new connections get no answer.
     Gone,

@@ -1,7 +1,8 @@
-//! Lets the node of the applications fail, while a browser of each reloads and saves every 100 ms.
+//! Makes the applications' node fail while a browser for each application reloads and saves every
+//! 100 ms.
 //!
-//! All applications go through the same faults together. Before each fault, the metrics of the nodes
-//! must show that each application uses the node that will fail.
+//! All applications go through the same faults together. Before each fault, the metrics of the
+//! nodes must show that each application uses the node that will fail.
 
 mod fault;
 mod visitor;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use test_support::free_address;
 use visitor::{Progress, Visitor};
 
-/// The node that fails. Each set-up of the page begins with it.
+/// The node that fails. Every setup in the manual lists it first.
 const NODE: u64 = 1;
 const HAPROXY_FILE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),

@@ -1,4 +1,4 @@
-//! A user who stays on the pages of one application, and notes what goes wrong.
+//! A user who keeps browsing one application and records any errors.
 
 use super::fault::{Fault, Role};
 use crate::ExampleResult;

@@ -1,4 +1,4 @@
-"""Internal. Responses and WebSockets of an ASGI application, which end with their session."""
+"""Internal. Closes an ASGI application's responses and WebSockets when their session ends."""
 
 from ._http import LAYERS_MAX, WATCH_AFTER_SECONDS, Response, send_answer, send_with_cors
 from ._websocket import Socket, close_socket

@@ -1,4 +1,4 @@
-"""HTTP responses of an ASGI application, which end with their session."""
+"""Closes an ASGI application's HTTP responses when their session ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""WebSockets of an ASGI application, which end with their session."""
+"""Closes an ASGI application's WebSockets when their session ends."""
 
 from __future__ import annotations
 
