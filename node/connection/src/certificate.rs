@@ -52,7 +52,7 @@ impl Certificate {
     /// The certificate or the key is damaged, TLS cannot use its type, or the key belongs to
     /// another certificate.
     pub fn from_pem(certificates: &str, private_key: &str) -> Result<Self, CertificateError> {
-        let damaged = "contains damaged PEM: copy the whole file again";
+        let damaged = "contains damaged PEM data: copy the whole file again";
         let chain: Vec<_> = CertificateDer::pem_slice_iter(certificates.as_bytes())
             .collect::<Result<_, _>>()
             .map_err(|_| CertificateError::Certificate(damaged.to_owned()))?;
@@ -98,12 +98,12 @@ impl Certificate {
         );
         if let Some(from) = from.filter(|from| now < *from) {
             return Some(format!(
-                "is not valid before {from}: set the clock of this machine right, or replace the certificate"
+                "is not valid before {from}: correct this machine's clock, or replace the certificate"
             ));
         }
         match end? {
             end if end <= now => Some(format!(
-                "expired at {end}, and clients refuse it: replace the certificate"
+                "expired at {end}, and clients reject it: replace the certificate"
             )),
             end if end.ms_since(now) < EXPIRES_SOON_MS => {
                 Some(format!("expires soon, at {end}: replace the certificate"))
@@ -124,7 +124,7 @@ impl fmt::Debug for Certificate {
 fn refusal(error: &Error) -> CertificateError {
     match error {
         Error::InconsistentKeys(_) => {
-            let remedy = "use the key that the certificate was made with, and put the server's own certificate first in the certificate file";
+            let remedy = "use the private key that matches the certificate, and put the server's own certificate first in the certificate file";
             CertificateError::PrivateKey(format!("does not belong to the certificate: {remedy}"))
         }
         Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {

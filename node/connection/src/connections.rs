@@ -172,7 +172,7 @@ impl Connections {
                 target: LOG_TARGET,
                 listener = self.listener,
                 max = self.max,
-                "the listener is almost full and closes idle connections"
+                "the listener is almost full and is closing idle connections"
             );
         }
     }

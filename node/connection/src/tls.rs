@@ -209,14 +209,14 @@ impl TlsServer {
     ) -> io::Result<Option<TlsStream<TcpStream>>> {
         if let Some(refusal) = (self.plaintext_response)(first_byte) {
             refuse(stream, &[], &refusal).await?;
-            return Err(io::Error::other("the client speaks no TLS"));
+            return Err(io::Error::other("the client is not using TLS"));
         }
         let Some(server) = self.server.load_full() else {
             self.first_refusal.call_once(|| {
                 tracing::warn!(
                     target: LOG_TARGET,
                     listener = self.listener,
-                    "the listener refuses TLS handshakes, because the node has no certificate yet; it issues one when it is in a cluster that has a leader and a CA"
+                    "the listener is rejecting TLS handshakes because the node has no certificate yet; the node issues one once it is in a cluster that has a leader and a CA"
                 );
             });
             refuse(stream, &NO_CERTIFICATE_ALERT, "").await?;
@@ -241,7 +241,7 @@ fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
                     target: LOG_TARGET,
                     listener = tls.listener,
                     error,
-                    "the new certificate cannot be used: the old one stays in use"
+                    "the new certificate cannot be used: the previous certificate remains in use"
                 );
             }
         }

@@ -45,7 +45,7 @@ impl Availability {
     pub(crate) fn check(&self, node: &Service) -> CommandResult<()> {
         if !self.has_leader(node) {
             Err(CommandError::new(
-                "LOADING this node hears no leader; use another node",
+                "LOADING this node has no contact with a leader; use another node",
             ))
         } else if self.is_stopping.load(Ordering::Relaxed)
             && node.cluster.has_other_members() == Some(true)

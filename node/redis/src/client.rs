@@ -324,7 +324,7 @@ impl ClientState {
         }
         if self.watched.len() + words.len() > TOGETHER_MAX {
             return Err(CommandError::new(format!(
-                "ERR WATCH takes fewer than {TOGETHER_MAX} keys of sessions"
+                "ERR WATCH requires fewer than {TOGETHER_MAX} session keys"
             )));
         }
         let keys: Vec<_> = words.from(1).collect();
@@ -357,7 +357,7 @@ fn unknown(name: &str, words: Words<'_>) -> CommandError {
         CommandError::refusal(
             RefusalKind::Command,
             format!(
-                "ERR {name} is not for sessions. Curfew has no lists, sets, queues or channels: give that use a Redis of its own"
+                "ERR {name} is not supported. Curfew stores sessions and has no lists, sets, queues, or channels: use a separate Redis server for those"
             ),
         )
     } else {

@@ -52,8 +52,9 @@ impl CommandError {
     pub(crate) fn no_events() -> Self {
         Self::refusal(
             RefusalKind::Command,
-            "ERR Curfew sends no keyspace events. For Spring Session, use the default repository: remove \
-             `repository-type=indexed` from the settings, or replace @EnableRedisIndexedHttpSession by @EnableRedisHttpSession",
+            "ERR Curfew does not send keyspace events. For Spring Session, use the default \
+             repository: remove `repository-type=indexed` from the settings, or replace \
+             @EnableRedisIndexedHttpSession with @EnableRedisHttpSession",
         )
     }
 

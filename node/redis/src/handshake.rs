@@ -90,7 +90,7 @@ impl ClientState {
             None if is("INFO") => Ok(Reply::text(self.info(clock))),
             None if is("ID") => Ok(Reply::Integer(self.accepted.id)),
             _ => Err(CommandError::new(format!(
-                "ERR unknown subcommand '{}'. This listener knows CLIENT SETNAME, GETNAME, SETINFO, INFO and ID",
+                "ERR unknown subcommand '{}'. This endpoint supports CLIENT SETNAME, GETNAME, SETINFO, INFO and ID",
                 shown(subcommand)
             ))),
         }

@@ -26,7 +26,7 @@ impl RedisLogin {
             .ok()
             .filter(|password| is_api_key(password))
             .ok_or(CommandError::wrong_password(
-                "the password is no API key; create one with `curfew applications add`",
+                "the password is not an API key; create one with `curfew applications add`",
             ))?;
         let key = tokens::hash_key(password);
         let caller = node
@@ -36,7 +36,7 @@ impl RedisLogin {
         let is_called = |user| std::str::from_utf8(user).is_ok_and(|user| caller.is_called(user));
         if !user.is_empty() && user != DEFAULT_USER && !is_called(user) {
             return Err(CommandError::wrong_password(
-                "the user name must be `default`, or the name or the id of the API key",
+                "the username must be `default`, or the API key's name or ID",
             ));
         }
         Ok(Self::new(node, key, caller))

@@ -106,7 +106,7 @@ impl<S: RespService> RespServer<S> {
         };
         let (listener, id) = (S::NAME, accepted.id);
         let client = accepted.address.map(|address| display(address.ip()));
-        tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client has connected");
+        tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client connected");
         let served = match self.tls.clone() {
             None => {
                 self.service
@@ -128,7 +128,7 @@ impl<S: RespService> RespServer<S> {
             listener,
             id,
             error,
-            "the connection of a Redis client has ended"
+            "a Redis client disconnected"
         );
     }
 }

@@ -113,7 +113,7 @@ impl ServiceCall<'_> {
     /// When the caller is no console, or as [`Self::open_console`].
     pub async fn close_console(self) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::AdminRead)?;
-        let detail = "this request has no cookie of a console, so there is nothing to end";
+        let detail = "this request has no console cookie, so there is no session to sign out of";
         let token = self
             .caller
             .token

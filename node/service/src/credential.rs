@@ -248,7 +248,7 @@ pub(crate) async fn accept_unexpired(
         {
             Err(Problem::new(
                 Kind::SessionChanged,
-                "the session has changed since the JWT was made; exchange it or the session token for a new one at /v1/sessions/authenticate",
+                "the session has changed since the JWT was issued; exchange it or the session token for a new one at /v1/sessions/authenticate",
             ))
         }
         _ => Ok((accepted, presented)),
@@ -309,7 +309,9 @@ pub(crate) fn must_satisfy(
         let reached = policy.acr.level(factors);
         if reached < required {
             return Err(Problem::reauthenticate(
-                format!("the factors reach {reached}, but not {required}; verify another factor"),
+                format!(
+                    "the session's factors satisfy {reached}, but {required} is required; verify another factor"
+                ),
                 &describe_step_up(step_up),
             ));
         }

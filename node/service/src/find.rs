@@ -159,7 +159,7 @@ impl ServiceCall<'_> {
         let gone = || {
             Problem::new(
                 Kind::ApiKeyInvalid,
-                "the application of the API key was removed",
+                "the API key's application has been removed",
             )
         };
         users.map(Some).ok_or_else(gone)
@@ -174,7 +174,7 @@ impl ServiceCall<'_> {
             (Who::User(..), Some(token)) => super::identify::user_session(state, token, now),
             _ => Err(Problem::new(
                 Kind::TokenMissing,
-                "only the session of a user has devices",
+                "only a user's session has devices",
             )),
         }
     }

@@ -125,7 +125,7 @@ impl ServiceCall<'_> {
 pub(crate) fn signed_out() -> Problem {
     Problem::new(
         Kind::ApiKeyInvalid,
-        "the session of the console has ended, or its API key was replaced or revoked; sign in again",
+        "the console session has ended, or its API key was replaced or revoked; sign in again",
     )
 }
 
@@ -143,13 +143,13 @@ pub(crate) fn user_session(
     if session.user_id.is_none() {
         return Err(Problem::new(
             Kind::TokenInvalid,
-            "this is the session of a visitor, who has no devices; the user must log in",
+            "this is an anonymous session, which has no devices; the user must log in",
         ));
     }
     if session.actor.is_some() {
         return Err(Problem::new(
             Kind::InsufficientScope,
-            "in this session, a staff member acts as the user; only the user may see and end devices",
+            "this is an impersonation session; only the user may list and log out devices",
         ));
     }
     Ok(session)
@@ -226,19 +226,20 @@ impl ApiKeyLookup {
             Some(key) => caller_if_valid(key, hash, now),
             None if self.cluster_root.is_none() => Err(Problem::new(
                 Kind::NotFormed,
-                "this node belongs to no cluster yet; until then it accepts only the root API key of its settings",
+                "this node does not belong to a cluster yet; until it does, it accepts only the root API key from its configuration",
             )),
             None if self
                 .own_root
                 .is_some_and(|root| tokens::keys_equal(&root, hash)) =>
             {
                 invalid(
-                    "this is the root API key of this node's settings, but the cluster has another one; \
-                 use that one, or set a new one with `curfew api-keys reset-root`",
+                    "this is the root API key from this node's configuration, but the cluster has a \
+                 different one; use the cluster's key, or set a new one with `curfew api-keys \
+                 reset-root`",
                 )
             }
             None => invalid(
-                "this cluster does not know the API key; if the root API key is lost, replace it with `curfew api-keys reset-root`",
+                "this cluster does not recognize the API key; if the root API key is lost, replace it with `curfew api-keys reset-root`",
             ),
         }
     }

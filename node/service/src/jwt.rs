@@ -28,7 +28,7 @@ pub fn keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
 /// Why this node has no signing keys, as a text for the operator.
 pub fn why_without_keys(service: &Service) -> &'static str {
     if service.cluster.view().read().cluster().is_some() {
-        "this node lacks the cluster secret that encrypts the signing keys: give it that secret, and restart it"
+        "this node lacks the cluster secret that encrypts the signing keys: add that secret to the node and restart it"
     } else {
         "this node has no signing keys yet, because its cluster has not formed"
     }

@@ -65,7 +65,7 @@ impl Service {
             return Err(problems::clock_unconfirmed());
         }
         let detail = format!(
-            "this node cannot prove that its state is at most {} ms old; ask another node",
+            "this node cannot prove that its state is at most {} ms old; try another node",
             freshness.max_staleness_ms
         );
         Err(Problem::new(Kind::NodeStale, detail))

@@ -13,16 +13,18 @@ pub const OWN_TOKEN_CHARS_MAX: usize = 256;
 const RESERVED: [&str; 3] = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, SESSION_ID_PREFIX];
 
 /// The error for a text that is no session token at all.
-pub const MALFORMED_TOKEN: &str = "the session token is malformed; it must be cft_ and 43 characters of base64url, or the 20 to 256 visible characters that your application has chosen";
+pub const MALFORMED_TOKEN: &str = "the session token is malformed; it must be cft_ followed by 43 base64url characters, or the 20 to 256 visible characters that your application has chosen";
 
 /// Why a text cannot be the token of an application. Contains nothing of the text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidOwnToken {
     #[error(
-        "must have {OWN_TOKEN_CHARS_MIN} to {OWN_TOKEN_CHARS_MAX} visible ASCII characters; draw them at random"
+        "must have {OWN_TOKEN_CHARS_MIN} to {OWN_TOKEN_CHARS_MAX} visible ASCII characters; generate them randomly"
     )]
     Characters,
-    #[error("must not begin with {0}, because Curfew makes such values itself; choose another one")]
+    #[error(
+        "must not begin with {0}, because Curfew reserves that prefix for the values it generates; choose a different token"
+    )]
     Reserved(&'static str),
     #[error("must not be a JWT; choose random characters")]
     Jwt,

@@ -95,7 +95,7 @@ impl KeySource {
             return Ok(Published {
                 issuer: self.issuer.clone(),
                 announces_logout: None,
-                keys: keys(url, "the URL of the keys").await?,
+                keys: keys(url, "the key set URL").await?,
             });
         }
         let (url, metadata) = self.metadata(outbound, base).await;
@@ -103,10 +103,10 @@ impl KeySource {
         let issuer = metadata["issuer"]
             .as_str()
             .filter(|it| it.trim_end_matches('/') == base);
-        let issuer = issuer
-            .ok_or_else(|| format!("{url} names another issuer; use the one that it names"))?;
+        let issuer =
+            issuer.ok_or_else(|| format!("{url} specifies a different issuer; use that issuer"))?;
         let keys = match (&self.keys_url, metadata["jwks_uri"].as_str()) {
-            (Some(named), _) => keys(named, "the URL of the keys").await?,
+            (Some(named), _) => keys(named, "the key set URL").await?,
             (None, Some(listed)) => keys(listed, &format!("the jwks_uri in {url}")).await?,
             (None, None) => return Err(format!("{url} has no jwks_uri")),
         };

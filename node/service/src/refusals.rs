@@ -45,7 +45,7 @@ impl RefusalCounts {
                 application,
                 kind = kind.name(),
                 error,
-                "a Redis command of an application is refused"
+                "an application's Redis command was rejected"
             );
         }
     }

@@ -13,18 +13,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How many values of one kind are under which cluster secret.
+/// Counts the encrypted values of one kind by the cluster secret that encrypts them.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EncryptedCount {
     /// `signing_keys`, `session_keys`, `shown_secrets`, `ca_keys`, `webhook_secrets` or `plain_keys`.
     pub kind: String,
-    /// How many the first cluster secret encrypts.
+    /// The number of values encrypted with the first cluster secret.
     pub current: u64,
-    /// How many a rewrap still has to replace.
+    /// The number of values that a rewrap still has to re-encrypt.
     pub left: u64,
-    /// How many none of the cluster secrets opens.
+    /// The number of values that none of the cluster secrets can decrypt.
     pub unreadable: u64,
-    /// The ids of the cluster secrets that encrypt the unreadable ones.
+    /// The IDs of the cluster secrets that encrypt the unreadable values.
     pub missing_secret_ids: BTreeSet<String>,
 }
 

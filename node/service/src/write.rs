@@ -209,7 +209,7 @@ impl ServiceCall<'_> {
         }
         let place = self.service.cluster.admit_confirm().await.ok_or_else(|| {
             let detail = format!(
-                "this node already waits for {CONFIRMS_MAX} confirmations, its limit; nothing was done. Retry later"
+                "this node is already waiting for {CONFIRMS_MAX} confirmations, its limit; no changes were made. Retry later"
             );
             Problem::new(Kind::Overloaded, detail)
         })?;

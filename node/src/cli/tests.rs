@@ -263,7 +263,7 @@ fn wrong_usage_exits_with_2_and_a_reason() {
         ),
         (
             &["revocations", "follow", "--after", "here"],
-            "a position is a cluster id, a dot",
+            "a position must be a cluster ID, a dot",
         ),
         (&["nonsense"], "nonsense"),
     ] {

@@ -120,7 +120,7 @@ impl Loader {
         let indexes = Indexes::rebuilt(&tables, sessions)?;
         if indexes.plain.len() != tables.plain.len() {
             return Err(LoadError::Contradiction(
-                "two plain values have the same key",
+                "two non-session values have the same key",
             ));
         }
         Ok(State {

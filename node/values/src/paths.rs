@@ -44,7 +44,7 @@ pub enum PathError {
 impl fmt::Display for PathError {
     fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Empty => "the path is empty; name a field, for example `userId` or `user.id`",
+            Self::Empty => "the path is empty; specify a field, for example `userId` or `user.id`",
             Self::TooLong => "the path has more than 255 bytes; shorten a long name with `*`",
             Self::NotVisibleAscii => {
                 "the path has a space or a character that is not visible ASCII; remove it, or end \
@@ -52,26 +52,25 @@ impl fmt::Display for PathError {
             }
             Self::EmptyName => "the path has an empty name; put each dot between two names",
             Self::MisplacedStar => {
-                "the path has a `*` that is a whole name, or inside one; put it after the \
-                 beginning of a name, as in `login_admin_*`, or of a key, as in \
-                 `admin:*=account.id`"
+                "the path has a `*` that replaces a whole name or is inside one; put it after a \
+                 name prefix, as in `login_admin_*`, or a key prefix, as in `admin:*=account.id`"
             }
             Self::MisplacedEquals => {
                 "`=` does not follow a key prefix; write one prefix with `*=`, as in \
                  `admin:*=account.id`"
             }
             Self::ListIndex => {
-                "only the places 0, 1 and 2 of a list are read; use one of them, or a named field"
+                "only list indexes 0, 1, and 2 are supported; use one of them, or a named field"
             }
             Self::SessionVariable => {
                 "the path begins with the session itself; write only the fields in it: `user.id` \
                  for `req.session.user.id`, `$.user.id` or `$_SESSION['user']['id']`"
             }
             Self::ForeignSyntax => {
-                "the path has the syntax of another language; join the names with dots: `user.id` \
-                 for `user['id']`, `user->id` or `/user/id`, and `user.0` for `user[0]`"
+                "the path uses the syntax of another language; join the names with dots: \
+                 `user.id` for `user['id']`, `user->id` or `/user/id`, and `user.0` for `user[0]`"
             }
-            Self::SeveralPaths => "the path has a comma; give each path as an entry of its own",
+            Self::SeveralPaths => "the path has a comma; specify each path as a separate entry",
         })
     }
 }

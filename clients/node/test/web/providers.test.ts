@@ -79,7 +79,7 @@ describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
     await logOutAtProvider("late");
     const cases = [
       [late, 409, /logged_out_at_provider/],
-      [signed({ aud: "forum" }), 500, /id_token has the iss and aud of no provider/],
+      [signed({ aud: "forum" }), 500, /id_token has an iss and aud that match no provider/],
       ["", 500, /idToken is empty/],
       [null, 500, /idToken is null/],
       [{ late }, 500, /idToken is of type object/],

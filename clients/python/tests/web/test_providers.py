@@ -110,7 +110,7 @@ def test_refused_login_keeps_the_earlier_session(provider: Provider, app: Flask)
     response = browser.post("/login", json={"id_token": late})
     assert (response.status_code, json.loads(response.text)["code"]) == (409, "logged_out_at_provider")
     for id_token, kind, message in [
-        (provider.sign(aud="forum"), RequestRefused, "id_token has the iss and aud of no provider"),
+        (provider.sign(aud="forum"), RequestRefused, "id_token has an iss and aud that match no provider"),
         ("", ValueError, "id_token is empty"),
         (None, TypeError, "id_token is of type NoneType"),
         ([late], TypeError, "id_token is of type list"),

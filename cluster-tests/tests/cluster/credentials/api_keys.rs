@@ -293,7 +293,7 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
         keyed.status == 503
             && keyed
                 .text
-                .contains("an earlier one with the same Idempotency-Key may have been applied"),
+                .contains("an earlier attempt with the same Idempotency-Key may have been applied"),
         "{keyed:?}"
     );
     story.cluster.start(2);

@@ -267,7 +267,7 @@ fn g5_entries_before_the_failing_one_stay() {
     );
     let (done, said) = story.recover(leader, index, "", &["--yes"]);
     let listed = format!(
-        "dropped revocations: 2\n  entry {index}: end of the API key {key_id} (billing)\n  entry {}: end of all sessions of user ann\n",
+        "dropped revocations: 2\n  entry {index}: revocation of the API key {key_id} (billing)\n  entry {}: revocation of all sessions of user ann\n",
         index + 1
     );
     assert!(

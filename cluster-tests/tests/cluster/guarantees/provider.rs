@@ -93,7 +93,7 @@ pub(super) fn is_audited(via: Via<'_>, login: &Login) {
     via.logout(&refused).expect(400);
     wait_until("the node's log has the refusal", || {
         let log = via.cluster.log(via.node);
-        log.contains("aud is not the client id")
+        log.contains("aud is not the client ID")
             .then_some(())
             .ok_or(log)
     });

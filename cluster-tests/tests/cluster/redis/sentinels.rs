@@ -147,7 +147,7 @@ fn sentinels_send_clients_to_a_serving_node() {
         stage.answers(
             || stage.redis(node),
             words,
-            "LOADING this node hears no leader",
+            "LOADING this node has no contact with a leader",
         );
     }
     stage.answers(|| stage.redis(node), &["INFO"], "loading:1");

@@ -196,10 +196,10 @@ fn flood_for_another_provider_blocks_no_logout() {
 
     shop.cluster.terminate(1);
     let log = shop.cluster.log(1);
-    let named = log.matches("gives up a logout").count();
+    let named = log.matches("abandoned a logout").count();
     // A hundred a minute, of over 700.
     assert!((100..=300).contains(&named), "{named} lines");
-    assert!(log.contains("names no others"));
+    assert!(log.contains("will not log any others"));
 }
 
 #[test]
@@ -460,7 +460,7 @@ impl Shop {
 
     fn has_given_up(&self, node: u64, login: &Login) -> bool {
         let sub = format!("sub {} ", login.user);
-        let names_the_login = |it: &str| it.contains("gives up a logout") && it.contains(&sub);
+        let names_the_login = |it: &str| it.contains("abandoned a logout") && it.contains(&sub);
         self.cluster.log(node).lines().any(names_the_login)
     }
 

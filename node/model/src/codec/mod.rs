@@ -49,7 +49,7 @@ pub enum DecodeError {
     #[error("the record cannot be decoded: {0}")]
     Malformed(String),
     /// The value ends before the record does.
-    #[error("the record has {0} bytes too many")]
+    #[error("the record has {0} unexpected trailing bytes")]
     Trailing(usize),
 }
 

@@ -11,7 +11,7 @@ pub struct Fingerprint(pub [u8; 16]);
 public_id!(
     Fingerprint,
     "",
-    "a fingerprint has 22 characters of base64url"
+    "a fingerprint must be 22 base64url characters"
 );
 
 impl Fingerprint {

@@ -33,7 +33,7 @@ pub(crate) async fn add(
     let count = store.add(key, amount, first_ttl_ms).await?;
     count.ok_or_else(|| {
         CommandError::refusal(RefusalKind::Command, format!(
-            "ERR INCR is not for sessions. Name the keys of counters with `curfew applications fields NAME --plain PATTERN`{}",
+            "ERR INCR is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`{}",
             hint(key)
         ))
     })
@@ -43,7 +43,7 @@ pub(crate) async fn add(
 fn hint(key: &[u8]) -> String {
     // Better Auth counts under an address and a path, beside sessions with the same prefix.
     if key.windows(2).any(|it| it == b"|/") {
-        return "; this one matches `*|/*`".to_owned();
+        return "; this key matches `*|/*`".to_owned();
     }
     let is_word = |it: &u8| it.is_ascii_alphabetic() || b"_-".contains(it);
     let shown = &key[..key.len().min(SHOWN_MAX_BYTES)];
@@ -55,7 +55,7 @@ fn hint(key: &[u8]) -> String {
     }
     match key.get(word) {
         Some(b':') => format!(
-            "; this one begins with `{}`. The pattern must match no session",
+            "; this key begins with `{}`. The pattern must not match any session key",
             key[..=word].escape_ascii()
         ),
         _ => String::new(),

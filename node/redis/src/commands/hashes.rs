@@ -79,7 +79,7 @@ pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
         let found = call.words.from(2).filter_map(|it| hash.0.get(it));
         if found.map(|it| it.len()).sum::<usize>() > ANSWER_MAX_BYTES {
             return Err(CommandError::new(
-                "ERR these fields are too large for one answer; ask for fewer",
+                "ERR these fields are too large for one response; request fewer fields",
             ));
         }
         Ok(Reply::Array(

@@ -129,7 +129,7 @@ pub(crate) async fn memory(call: CommandCall<'_>) -> CommandReply {
     let (subcommand, key) = (call.key(), call.words.get(2));
     let Some(key) = key.filter(|_| is_option(subcommand, "USAGE")) else {
         return Err(CommandError::new(
-            "ERR unknown subcommand; this listener knows MEMORY USAGE key",
+            "ERR unknown subcommand; this endpoint supports MEMORY USAGE key",
         ));
     };
     let found = call.store.get(key).await?;

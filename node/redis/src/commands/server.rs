@@ -69,7 +69,7 @@ pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
     if !is_option(call.key(), "SLOTS") {
         return Err(CommandError::new(
-            "ERR This instance has cluster support disabled. It answers only CLUSTER SLOTS",
+            "ERR This instance has cluster support disabled. Only CLUSTER SLOTS is supported",
         ));
     }
     call.check_availability()?;
@@ -113,7 +113,7 @@ pub(crate) async fn config(call: CommandCall<'_>) -> CommandReply {
             return Err(CommandError::no_events());
         }
         return Err(CommandError::new(
-            "ERR settings cannot be changed here; use `curfew policy set` or the configuration file of the node",
+            "ERR settings cannot be changed here; use `curfew policy set` or the node's configuration file",
         ));
     }
     let is_asked = |name: &str| {

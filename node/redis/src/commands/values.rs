@@ -29,7 +29,7 @@ pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
         bytes += found.as_ref().map_or(0, |found| found.value.len());
         if bytes > ANSWER_MAX_BYTES {
             return Err(CommandError::new(
-                "ERR the values of these keys are too large for one answer; ask for fewer keys",
+                "ERR the values of these keys are too large for one response; request fewer keys",
             ));
         }
         values.push(Reply::value(found.map(|found| found.value)));

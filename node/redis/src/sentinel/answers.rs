@@ -41,7 +41,7 @@ impl Sentinel {
             (b"MYID", None) => Reply::text(run_id(&self.address)),
             _ => {
                 return Err(CommandError::new(format!(
-                    "ERR unknown subcommand or wrong number of arguments for '{}'. This Sentinel knows GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, SENTINELS, REPLICAS, CKQUORUM and MYID",
+                    "ERR unknown subcommand or wrong number of arguments for '{}'. This Sentinel supports GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, SENTINELS, REPLICAS, CKQUORUM and MYID",
                     shown(subcommand)
                 )));
             }
@@ -76,7 +76,7 @@ impl Sentinel {
                 "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
             ))),
             Err(_) => Err(CommandError::new(format!(
-                "NOQUORUM {usable} usable Sentinels. No node that this Sentinel reaches has a leader"
+                "NOQUORUM {usable} usable Sentinels. No node that this Sentinel can reach has a leader"
             ))),
         }
     }

@@ -13,7 +13,7 @@ pub enum ActError {
     #[error("this node has no signing keys yet")]
     NoSigningKeys,
     /// No JWT could be made.
-    #[error("no JWT could be made: {0}")]
+    #[error("the JWT could not be issued: {0}")]
     Mint(#[from] MintError),
     /// A write that had to be committed first failed, or its outcome is unknown. Or a limit is
     /// reached.

@@ -5,12 +5,12 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Statistics about the actors of this node.
+/// Statistics about this node's actors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct ActorsSeen {
-    /// Session actors that exist now.
+    /// Session actors that are currently running.
     pub live: u64,
-    /// The most session actors that may exist at once.
+    /// The maximum number of session actors that can run at once.
     pub(crate) live_max: u64,
     /// Session actors that were started.
     pub woken: u64,
@@ -19,22 +19,22 @@ pub struct ActorsSeen {
     pub slept: u64,
     /// Session actors that ended with their session.
     pub ended: u64,
-    /// Operations that ran without an actor because there was no room for one.
+    /// Operations that ran without an actor because the node had no capacity for one.
     pub(crate) alone: u64,
-    /// Messages that are waiting in mailboxes now.
+    /// Messages that are currently waiting in mailboxes.
     pub mailbox_depth: u64,
-    /// The most messages that were waiting at the same time.
+    /// The highest number of messages that were waiting at the same time.
     pub mailbox_depth_max: u64,
-    /// JWTs that were made.
+    /// JWTs that were issued.
     pub minted: u64,
-    /// Requests that waited for a new JWT and got one that was made for another request.
+    /// Requests that waited for a new JWT and received one that was issued for another request.
     pub shared: u64,
     /// Last-seen times that were committed.
     pub touches_sent: u64,
-    /// Last-seen times that are not committed yet.
+    /// Last-seen times that have not been committed yet.
     pub(crate) touches_pending: u64,
-    /// Last-seen times that were dropped because there was no room. The next time that the session
-    /// is seen replaces them.
+    /// Last-seen times that were dropped because the queue was full. The next use of the session
+    /// replaces them.
     pub(crate) touches_dropped: u64,
 }
 

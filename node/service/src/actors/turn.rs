@@ -24,7 +24,7 @@ const TRIES_MS_MAX: u64 = 10_000;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum PatchError<E> {
     /// The caller does not want the change after it saw the current record.
-    #[error("the change does not fit the current record of the session")]
+    #[error("the change cannot be applied to the session's current record")]
     Unwanted(E),
     /// The change could not be proposed, or its outcome is unknown.
     #[error(transparent)]

@@ -5,8 +5,8 @@ use curfew_platform::dice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` says what to do for each
-/// code.
+/// An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` explains how to handle
+/// each code.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "Problem", !default)]

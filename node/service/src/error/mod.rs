@@ -33,15 +33,15 @@ kinds! {
     /// A member of the body, a parameter or a part of the path has an invalid value.
     InvalidField = 400 "invalid_field" "A value is not allowed";
     /// A member or parameter that this release does not know.
-    UnknownField = 400 "unknown_field" "A member or parameter is not known";
+    UnknownField = 400 "unknown_field" "Unknown field or parameter";
     /// The query string contains a credential. Logs and proxies store query strings.
     CredentialInQuery = 400 "credential_in_query" "The query string contains a credential";
     /// A value is above a cap of the policy.
-    AbovePolicyCap = 400 "above_policy_cap" "The value is above a cap of the policy";
+    AbovePolicyCap = 400 "above_policy_cap" "The value exceeds a policy limit";
     /// The position is ahead of the cluster's log.
     PositionAhead = 400 "position_ahead" "The position is ahead of the cluster";
     /// A logout token or a signal is malformed, forged, or meant for another client.
-    ProviderTokenInvalid = 400 "provider_token_invalid" "The token of the provider is refused";
+    ProviderTokenInvalid = 400 "provider_token_invalid" "The identity provider's token was rejected";
     /// No API key was sent.
     ApiKeyMissing = 401 "api_key_missing" "An API key is required";
     /// The API key is unknown, has expired or was replaced.
@@ -77,7 +77,7 @@ kinds! {
     /// The subscriber is not connected to this node.
     UnknownSubscriber = 404 "subscriber_not_found" "No such subscriber on this node";
     /// The request names a node that is not a member.
-    UnknownMember = 404 "member_not_found" "No such member of the cluster";
+    UnknownMember = 404 "member_not_found" "No such cluster member";
     /// No signing key on the keyring has the key id in the path.
     UnknownSigningKey = 404 "key_not_found" "No such signing key";
     /// The cluster has no CA.
@@ -87,7 +87,7 @@ kinds! {
     /// No application has the name.
     UnknownApplication = 404 "application_not_found" "No such application";
     /// No provider has the name in the path.
-    UnknownProvider = 404 "provider_not_found" "No such provider";
+    UnknownProvider = 404 "provider_not_found" "No such identity provider";
     /// No webhook has the name in the path.
     UnknownWebhook = 404 "webhook_not_found" "No such webhook";
     /// No invitation has the id in the path.
@@ -99,19 +99,19 @@ kinds! {
     /// The body did not arrive in time.
     BodyTimeout = 408 "request_timeout" "The body did not arrive in time";
     /// The user has as many sessions as the policy allows.
-    SessionLimit = 409 "session_limit_reached" "The user has as many active sessions as the policy allows";
+    SessionLimit = 409 "session_limit_reached" "The user has reached the maximum number of active sessions";
     /// The application has chosen a token that another active session has.
     TokenTaken = 409 "session_token_taken" "Another session has this token";
     /// The session has ended and can no longer be changed.
     SessionEnded = 409 "session_ended" "The session has ended";
     /// The provider has reported the logout of this login before the session could start.
-    LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the provider";
+    LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the identity provider";
     /// The current state does not allow the request.
     Conflict = 409 "conflict" "The current state does not allow the request";
     /// The next signing key has not been published for its lead time.
-    NextKeyTooYoung = 409 "next_key_too_young" "The next signing key is too young to sign";
+    NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
     /// A member lacks the cluster secret that is to encrypt the signing keys.
-    SecretLacking = 409 "cluster_secret_lacking" "A node lacks the cluster secret";
+    SecretLacking = 409 "cluster_secret_lacking" "A node is missing the cluster secret";
     /// The request was already done under this `Idempotency-Key`, but its response cannot be built
     /// again.
     FirstAnswerGone = 410 "first_answer_gone" "The request was already applied, and its response is no longer available";
@@ -122,27 +122,27 @@ kinds! {
     /// The route does not take bodies of this content type.
     UnsupportedMediaType = 415 "unsupported_media_type" "The content type of the body is not supported";
     /// The `Idempotency-Key` was used with another body.
-    IdempotencyKeyReused = 422 "idempotency_key_reused" "The Idempotency-Key was used for another request";
+    IdempotencyKeyReused = 422 "idempotency_key_reused" "The Idempotency-Key was used for a different request";
     /// The cluster cannot remember one more write with an `Idempotency-Key`.
     TooManyIdempotentWrites = 429 "too_many_keyed_writes" "The cluster cannot record more writes with an Idempotency-Key";
     /// The API key has as many streams on this node as it may have.
     TooManyStreams = 429 "too_many_streams" "The API key has too many streams on this node";
     /// A bug of this node.
-    Internal = 500 "internal" "The node has an internal error";
+    Internal = 500 "internal" "The node encountered an internal error";
     /// Certainly not done: no leader could be reached.
     NoLeader = 503 "no_leader" "The cluster has no leader";
     /// The node belongs to no cluster yet.
-    NotFormed = 503 "not_formed" "The node belongs to no cluster yet";
+    NotFormed = 503 "not_formed" "The node does not belong to a cluster yet";
     /// The node's cluster secrets cannot decrypt the signing keys.
     SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
     /// The node cannot fetch the public keys of a provider.
-    ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the keys of the provider";
+    ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the identity provider's keys";
     /// A logout of a provider was not committed in time. Providers repeat a 503, if anything.
-    LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not be stored";
+    LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not have been stored";
     /// The node cannot prove that its state is recent enough.
     NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
     /// Certainly not done: a limit of the node or the cluster is reached.
-    Overloaded = 503 "overloaded" "A limit of the node or the cluster is reached";
+    Overloaded = 503 "overloaded" "A node or cluster limit has been reached";
     /// Certainly not done: the disk is full.
     DiskFull = 503 "disk_full" "The disk is full";
     /// Certainly not done: the node is shutting down.
@@ -295,7 +295,7 @@ impl Problem {
     pub fn of_one_attempt(mut self) -> Self {
         if self.kind.status() == 503 {
             self.detail
-                .push_str(". This is only about this attempt: an earlier one with the same Idempotency-Key may have been applied, or may still be");
+                .push_str(". This applies only to this attempt: an earlier attempt with the same Idempotency-Key may have been applied, or may still be applied");
         }
         self
     }
@@ -375,13 +375,11 @@ mod tests {
 
     #[test]
     fn keyed_refusal_covers_only_this_attempt() {
-        let keyed = |kind| Problem::new(kind, "nothing was done").of_one_attempt();
-        assert!(
-            keyed(Kind::NoLeader)
-                .detail()
-                .starts_with("nothing was done. This is only about this attempt: an earlier one")
-        );
-        assert_eq!(keyed(Kind::Conflict).detail(), "nothing was done");
+        let keyed = |kind| Problem::new(kind, "no changes were made").of_one_attempt();
+        assert!(keyed(Kind::NoLeader).detail().starts_with(
+            "no changes were made. This applies only to this attempt: an earlier attempt"
+        ));
+        assert_eq!(keyed(Kind::Conflict).detail(), "no changes were made");
     }
 
     #[test]

@@ -33,34 +33,34 @@ impl From<NotDone> for Problem {
         match cause {
             NotDone::NoLeader => Self::new(
                 Kind::NoLeader,
-                "no leader could be reached; nothing was done. Retry, or ask another node",
+                "no leader could be reached; no changes were made. Retry, or try another node",
             ),
             NotDone::NotFormed => not_formed(),
             NotDone::Overloaded(bound) => Self::new(
                 Kind::Overloaded,
-                format!("the limit {bound} is reached; nothing was done. Retry later"),
+                format!("the limit {bound} has been reached; no changes were made. Retry later"),
             ),
             NotDone::DiskFull => Self::new(
                 Kind::DiskFull,
-                "the leader's disk is full; nothing was done. Free some space there, then retry",
+                "the leader's disk is full; no changes were made. Free up space on the leader, then retry",
             ),
             NotDone::Removed => Self::new(
                 Kind::NoLeader,
-                "this node was removed from the cluster; nothing was done. Ask another node",
+                "this node was removed from the cluster; no changes were made. Try another node",
             ),
             NotDone::MixedReleases => {
-                let why = "a member runs an earlier release, which cannot read this write, or the leader has never heard that member";
+                let why = "a member runs an earlier release that cannot read this write, or the leader has never heard from that member";
                 Self::new(
                     Kind::Conflict,
                     format!(
-                        "{why}; nothing was done. Upgrade and start all nodes first, or remove the member"
+                        "{why}; no changes were made. Upgrade and start all nodes first, or remove the member"
                     ),
                 )
             }
             NotDone::TooOld => too_old(),
             NotDone::Draining => Self::new(
                 Kind::Draining,
-                "this node is shutting down; nothing was done. Ask another node",
+                "this node is shutting down; no changes were made. Try another node",
             ),
         }
     }
@@ -71,16 +71,16 @@ impl From<BarrierError> for Problem {
         match error {
             BarrierError::Stale => Self::new(
                 Kind::NodeStale,
-                "a majority of the nodes did not answer in time; nothing was done. Retry, or ask another node",
+                "a majority of the nodes did not respond in time; no changes were made. Retry, or try another node",
             ),
             BarrierError::Overloaded => Self::new(
                 Kind::Overloaded,
-                "too many requests wait for a majority of the nodes; nothing was done. Retry later",
+                "too many requests are waiting for a majority of the nodes; no changes were made. Retry later",
             ),
             BarrierError::ClockUnconfirmed => clock_unconfirmed(),
             BarrierError::Stopped => Self::new(
                 Kind::NodeStale,
-                "this node has stopped serving, and `curfew health` on its machine says why; nothing was done. Ask another node",
+                "this node has stopped serving requests, and `curfew health` on its machine shows why; no changes were made. Try another node",
             ),
         }
     }
@@ -95,7 +95,7 @@ impl From<CatchUpError> for Problem {
             ),
             CatchUpError::TimedOut => Self::new(
                 Kind::NodeStale,
-                "this node did not reach the position in time; retry, or ask another node",
+                "this node did not reach the position in time; retry, or try another node",
             ),
         }
     }
@@ -127,7 +127,7 @@ impl From<AckError> for Problem {
         match error {
             AckError::NotHere => Self::new(
                 Kind::UnknownSubscriber,
-                "no open stream of this API key has this subscriber id; use the id from its hello event",
+                "this API key has no open stream with this subscriber ID; use the ID from the stream's hello event",
             ),
             AckError::Ahead { told, .. } => Self::field(format!(
                 "index must be at most {told}, the last index that was published"
@@ -181,7 +181,7 @@ impl From<RewrapError> for Problem {
             RewrapError::Barrier(cause) => cause.into(),
             RewrapError::Unwrap { .. } => Self::new(
                 Kind::Conflict,
-                format!("nothing was done, because this node cannot decrypt {error}"),
+                format!("no changes were made, because this node cannot decrypt {error}"),
             ),
         }
     }
@@ -208,7 +208,9 @@ pub(crate) fn after_done(done: &str, error: ActError) -> Problem {
     let cause = cause_in(&problem);
     Problem::new(
         Kind::OutcomeUnknown,
-        format!("{done}, but no JWT could be made: {cause}. Retry with the same Idempotency-Key"),
+        format!(
+            "{done}, but the JWT could not be issued: {cause}. Retry with the same Idempotency-Key"
+        ),
     )
 }
 
@@ -222,7 +224,7 @@ pub fn cause_in(problem: &Problem) -> &str {
 fn keys_closed() -> Problem {
     Problem::new(
         Kind::SigningKeysClosed,
-        "this node lacks the cluster secret that encrypts the signing keys: give it that secret, and restart it",
+        "this node lacks the cluster secret that encrypts the signing keys: add that secret to the node and restart it",
     )
 }
 
@@ -232,16 +234,16 @@ pub fn not_minted(error: MintError) -> Problem {
         MintError::NoSigningKey => keys_closed(),
         MintError::Expired => Problem::new(
             Kind::SessionExpired,
-            "the absolute lifetime of the session has ended",
+            "the session has reached its absolute lifetime",
         ),
         MintError::TooLarge(bytes) => Problem::field(format!(
-            "user_id, claims and audience are too large together: the JWT would have {bytes} bytes, and at most {MINTED_MAX_BYTES} are allowed"
+            "user_id, claims, and audience are too large combined: the JWT would have {bytes} bytes, and at most {MINTED_MAX_BYTES} are allowed"
         )),
         MintError::Claims(_) | MintError::NoUser | MintError::NoAudience | MintError::Signing => {
-            tracing::error!(target: LOG_TARGET, %error, "a JWT could not be made");
+            tracing::error!(target: LOG_TARGET, %error, "failed to issue a JWT");
             Problem::new(
                 Kind::Internal,
-                "this node could not make the JWT; its log has the reason",
+                "this node could not issue the JWT; see its log for the reason",
             )
         }
     }
@@ -250,11 +252,11 @@ pub fn not_minted(error: MintError) -> Problem {
 /// The error while the cluster does not know the time after an outage. It says what an operator
 /// can do.
 pub(crate) fn clock_unconfirmed() -> Problem {
-    let why = "the cluster was off, and cannot tell from its clocks for how long";
+    let why = "the cluster was down and cannot determine from its clocks for how long";
     Problem::new(
         Kind::NodeStale,
         format!(
-            "{why}; nothing was done. Start all members and synchronise their clocks, or run `{ACCEPT_COMMAND}` on one whose clock is right"
+            "{why}; no changes were made. Start all members and synchronize their clocks, or run `{ACCEPT_COMMAND}` on a member whose clock is correct"
         ),
     )
 }
@@ -284,7 +286,7 @@ pub(crate) fn must_be_active(status: &SessionStatus) -> Result<(), Problem> {
             Cause::Evicted(_) => Err(Problem::new(
                 Kind::SessionRevoked,
                 format!(
-                    "the session ended at {} to make room for a newer session of the same user",
+                    "the session was evicted at {} to make room for a newer session of the same user",
                     ending.at
                 ),
             )),
@@ -308,7 +310,7 @@ fn expired(idle: bool, at: Moment) -> Problem {
 pub fn not_formed() -> Problem {
     Problem::new(
         Kind::NotFormed,
-        "this node belongs to no cluster yet; /readyz?verbose shows what it waits for",
+        "this node does not belong to a cluster yet; /readyz?verbose shows what it is waiting for",
     )
 }
 
@@ -329,7 +331,7 @@ pub fn refused(refusal: Refusal) -> Problem {
 fn too_old() -> Problem {
     Problem::new(
         Kind::Overloaded,
-        "the write took too long to reach the log; nothing was done. Retry",
+        "the write took too long to reach the log; no changes were made. Retry",
     )
 }
 
@@ -343,7 +345,7 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         Refusal::ImportForgotten(ran_at) => Problem::new(
             Kind::Conflict,
             format!(
-                "the last import of this application ran at {ran_at}, and the cluster has forgotten the logouts since then, so another run could bring logins back; to accept that, run `curfew import --anew`"
+                "the last import for this application ran at {ran_at}, and the cluster no longer has a record of the logouts since then, so another run could restore logged-out sessions; to accept that risk, run `curfew import --anew`"
             ),
         ),
         Refusal::VersionConflict(version) => Problem::new(
@@ -353,25 +355,26 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         Refusal::SessionLimit(max) => Problem::new(
             Kind::SessionLimit,
             format!(
-                "the user has {max} active sessions, the most that sessions_per_user_max allows; end one first"
+                "the user has {max} active sessions, the maximum that sessions_per_user_max allows; revoke one first"
             ),
         ),
         Refusal::Overloaded(StateLimit::SessionBytes) => Problem::new(
             Kind::Overloaded,
-            "the sessions have reached session_bytes_max, which grows with sessions_max; nothing was done. End sessions, or raise sessions_max",
+            "the sessions have reached session_bytes_max, which grows with sessions_max; no changes were made. Revoke sessions, or raise sessions_max",
         ),
         Refusal::Overloaded(StateLimit::ApplicationBytes) => Problem::new(
             Kind::Overloaded,
-            "the application's sessions have reached application_bytes_max, three quarters of the bytes for all; nothing was done. End some of them, or \
-             raise sessions_max",
+            "the application's sessions have reached application_bytes_max, three quarters of the \
+             limit for all sessions; no changes were made. Revoke some of them, or raise \
+             sessions_max",
         ),
         Refusal::Overloaded(StateLimit::DataBytes) => Problem::new(
             Kind::Overloaded,
-            "the data beside all sessions has reached data_total_max_bytes; nothing was done. End sessions, or raise that setting of the policy",
+            "session data has reached data_total_max_bytes; no changes were made. Revoke sessions, or raise that policy setting",
         ),
         Refusal::Overloaded(StateLimit::PlainBytes) => Problem::new(
             Kind::Overloaded,
-            "the plain values of the application have reached their quota; nothing was done. Raise it with `curfew applications fields NAME --quota-mib N`",
+            "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
         // Clients compare these two texts with those of Redis.
         Refusal::NoCounter(CounterFault::NoInteger(())) => {
@@ -382,31 +385,31 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         }
         Refusal::Overloaded(StateLimit::Visitors) => Problem::new(
             Kind::Overloaded,
-            "the policy allows no session without a user; nothing was done. Send user_id, or raise visitors_max",
+            "the policy does not allow anonymous sessions; no changes were made. Send user_id, or raise visitors_max",
         ),
         Refusal::Overloaded(StateLimit::PendingTheft) => Problem::new(
             Kind::Overloaded,
-            "the cluster is still ending the stored sessions after a theft; nothing was done. Retry later",
+            "the cluster is still revoking stored sessions after a compromise; no changes were made. Retry later",
         ),
         Refusal::Overloaded(limit @ (StateLimit::Providers | StateLimit::Webhooks)) => {
             Problem::new(
                 Kind::Conflict,
-                format!("the limit {limit} is reached; remove one first"),
+                format!("the limit {limit} has been reached; remove one first"),
             )
         }
         Refusal::Overloaded(bound) => Problem::new(
             Kind::Overloaded,
-            format!("the limit {bound} is reached; nothing was done. Retry later"),
+            format!("the limit {bound} has been reached; no changes were made. Retry later"),
         ),
         Refusal::CommandTooOld(()) => too_old(),
         Refusal::TicketClosed(()) => ProposeError::Unknown.into(),
         Refusal::UnknownApplication(()) => Problem::new(
             Kind::UnknownApplication,
-            "there is no such application; `curfew applications list` shows those that were added",
+            "there is no such application; `curfew applications list` shows the applications that have been added",
         ),
         Refusal::ApplicationExists(()) => Problem::new(
             Kind::Conflict,
-            "an application has this name already; for another API key of it, run `curfew api-keys create` with --application",
+            "an application with this name already exists; to create another API key for it, run `curfew api-keys create` with --application",
         ),
         Refusal::AudienceTaken(()) => audience_taken(),
         Refusal::ApplicationHasApiKeys(()) => Problem::new(
@@ -415,33 +418,33 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         ),
         Refusal::ApplicationInUse(()) => Problem::new(
             Kind::Conflict,
-            "the application still has a provider, a webhook or plain values; remove that first. `curfew applications fields NAME --clear-plain` turns plain values into sessions, which you can end",
+            "the application still has an identity provider, a webhook, or non-session keys; remove them first. `curfew applications fields NAME --clear-plain` converts non-session keys into sessions, which you can then revoke",
         ),
         Refusal::UnknownProvider(()) => Problem::new(
             Kind::UnknownProvider,
-            "there is no such provider; `curfew providers list` has the names",
+            "there is no such provider; `curfew providers list` shows the providers",
         ),
         Refusal::ProviderExists(name) => Problem::new(
             Kind::Conflict,
             format!(
-                "the provider {name} has the same name, or the same issuer, client id and application; to change one of these, remove it first"
+                "the provider {name} has the same name, or the same issuer, client ID, and application; to change one of these, remove it first"
             ),
         ),
         Refusal::LoggedOut(()) => Problem::new(
             Kind::LoggedOut,
-            "the provider has ended the login of this ID token; no session was started. The user must log in again",
+            "the identity provider has already logged out this ID token's login; no session was started. The user must log in again",
         ),
         Refusal::UnknownWebhook(()) => Problem::new(
             Kind::UnknownWebhook,
-            "there is no such webhook; `curfew webhooks list` has the names",
+            "there is no such webhook; `curfew webhooks list` shows the webhooks",
         ),
         Refusal::WebhookExists(()) => Problem::new(
             Kind::Conflict,
-            "a webhook has this name already; choose another one",
+            "a webhook with this name already exists; choose a different name",
         ),
         Refusal::WebhookLacksSecret(()) => Problem::new(
             Kind::Conflict,
-            "the webhook has had no secret since a theft; run `curfew webhooks rotate` first",
+            "the webhook's secret was removed after a compromise; run `curfew webhooks rotate` first",
         ),
         Refusal::WrongPhase(()) => not_formed(),
         Refusal::AboveCap(cap) => Problem::new(
@@ -450,16 +453,16 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         ),
         Refusal::KeyringChanged(_) => Problem::new(
             Kind::Conflict,
-            "the signing keys changed during the request; nothing was done. List them before you retry",
+            "the signing keys changed during the request; no changes were made. List them before you retry",
         ),
         Refusal::CaChanged(()) => Problem::new(
             Kind::Conflict,
-            "the CAs changed during the request; nothing was done. Run `curfew ca show` before you retry",
+            "the CAs changed during the request; no changes were made. Run `curfew ca show` before you retry",
         ),
         Refusal::NextKeyTooYoung(at) => Problem::new(
             Kind::NextKeyTooYoung,
             format!(
-                "verifiers may not know the next signing key yet; it can sign from {at} on. Wait, or send force"
+                "verifiers may not have the next signing key yet; it can sign starting at {at}. Wait, or send force"
             ),
         ),
         Refusal::UnknownSigningKey(()) => Problem::new(
@@ -481,22 +484,22 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
         Refusal::OtherBody(()) => other_body(),
         Refusal::TooManyIdempotentWrites(()) => Problem::new(
             Kind::TooManyIdempotentWrites,
-            "the cluster cannot record more writes with an Idempotency-Key; nothing was done. Retry later",
+            "the cluster cannot record more writes with an Idempotency-Key; no changes were made. Retry later",
         ),
         Refusal::UnknownInvitation(()) => {
             Problem::new(Kind::UnknownInvitation, "there is no such invitation")
         }
         Refusal::InvitationClosed(()) => Problem::new(
             Kind::Conflict,
-            "the invitation has expired or was used; create another one",
+            "the invitation has expired or was used; create a new one",
         ),
         Refusal::ClockIsSound(at) => Problem::new(
             Kind::Conflict,
-            format!("cluster time is {at}, which is not ahead of the clock; nothing was done"),
+            format!("cluster time is {at}, which is not ahead of the clock; no changes were made"),
         ),
         Refusal::Taken(()) => Problem::new(
             Kind::Conflict,
-            "the generated id or token is already in use; nothing was done. Retry",
+            "the generated ID or token is already in use; no changes were made. Retry",
         ),
     }
 }
@@ -505,7 +508,7 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
 pub fn audience_taken() -> Problem {
     Problem::new(
         Kind::Conflict,
-        "another application has this audience, or the cluster uses it itself, so other services would accept the JWTs; set another audience (--audience)",
+        "another application has this audience, or the cluster itself uses it, so other services would accept the JWTs; set a different audience (--audience)",
     )
 }
 
@@ -513,7 +516,7 @@ pub fn audience_taken() -> Problem {
 pub(crate) fn other_body() -> Problem {
     Problem::new(
         Kind::IdempotencyKeyReused,
-        "the Idempotency-Key was used with another body or query; nothing was done. Use a new key",
+        "the Idempotency-Key was used with a different body or query; no changes were made. Use a new key",
     )
 }
 
@@ -539,7 +542,7 @@ pub(crate) fn surprise(command: &'static str) -> Problem {
     tracing::error!(target: LOG_TARGET, command, "a command had an unexpected outcome");
     Problem::new(
         Kind::OutcomeUnknown,
-        "the write was applied, but with an unexpected outcome; the log of this node names the command",
+        "the write was applied, but with an unexpected outcome; see this node's log for the command",
     )
 }
 
@@ -589,7 +592,7 @@ mod tests {
         let in_part = after_done("the session was started", NotDone::Draining.into());
         assert!(
             in_part.detail().contains("shutting down")
-                && !in_part.detail().contains("nothing was done"),
+                && !in_part.detail().contains("no changes were made"),
             "{in_part:?}"
         );
         assert_eq!(status(MembershipError::NoLeader), (503, "no_leader"));

@@ -144,7 +144,7 @@ impl JsonObject {
     }
 }
 
-/// A request without members.
+/// A request with no fields.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nothing {}
@@ -282,7 +282,7 @@ impl<'de> Visitor<'de> for StrictValue {
         while let Some(name) = map.next_key::<String>()? {
             if members.contains_key(&name) {
                 return Err(A::Error::custom(format_args!(
-                    "the member {} occurs more than once",
+                    "the field {} occurs more than once",
                     printable(&name)
                 )));
             }
@@ -356,7 +356,10 @@ mod tests {
                 .read::<Nothing>()
                 .err()
                 .expect("not known");
-            assert_eq!(unknown.detail(), "the member (a credential) is not known");
+            assert_eq!(
+                unknown.detail(),
+                "the field (a credential) is not recognized"
+            );
             assert!(!refused(&format!("{{\"{secret}\":1,\"{secret}\":1}}")).contains("secret"));
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn read<T: DeserializeOwned>(members: Map<String, Value>) -> Result<T
 /// What is wrong with a value. The text follows the path of that value.
 #[derive(Debug, thiserror::Error)]
 enum BodyError {
-    #[error("is not known")]
+    #[error("is not recognized")]
     Unknown(String),
     #[error("is required")]
     Missing(String),
@@ -49,7 +49,7 @@ fn problem(error: serde_path_to_error::Error<BodyError>) -> Problem {
     let path = path_text(&path);
     match cause {
         BodyError::Unknown(_) => {
-            Problem::new(Kind::UnknownField, format!("the member {path} {cause}"))
+            Problem::new(Kind::UnknownField, format!("the field {path} {cause}"))
         }
         _ if path.is_empty() => Problem::field(format!("the body {cause}")),
         _ => Problem::field(format!("{path} {cause}")),
@@ -339,13 +339,16 @@ mod tests {
         let unknown = |text: &str| body(text).expect_err(text);
         assert_eq!(
             unknown(r#"{"nam":"a"}"#),
-            (Kind::UnknownField, "the member nam is not known".to_owned())
+            (
+                Kind::UnknownField,
+                "the field nam is not recognized".to_owned()
+            )
         );
         assert_eq!(
             unknown(r#"{"name":"a","items":[{"x":1}]}"#),
             (
                 Kind::UnknownField,
-                "the member items[0].x is not known".to_owned()
+                "the field items[0].x is not recognized".to_owned()
             )
         );
         assert!(!unknown(r#"{"cft_secret":1}"#).1.contains("secret"));

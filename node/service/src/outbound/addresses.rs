@@ -64,7 +64,8 @@ impl AllowedAddresses {
 
     /// The addresses of a name that are allowed; at least one.
     pub(super) async fn find(&self, name: &str) -> Result<Vec<IpAddr>, CallError> {
-        let unknown = || CallError::Connection("the name of the host has no address".to_owned());
+        let unknown =
+            || CallError::Connection("the hostname did not resolve to any address".to_owned());
         let found = wait::timeout(LOOK_UP_WAIT_MAX, (self.look_up)(name.to_owned())).await;
         let mut found = found.ok().and_then(Result::ok).ok_or_else(unknown)?;
         let first = *found.first().ok_or_else(unknown)?;

@@ -9,22 +9,26 @@ pub(super) const DOCUMENT_MAX_BYTES: usize = 256 * 1024;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CallError {
     #[error(
-        "it is not an http(s) URL of at most {URL_MAX_BYTES} bytes without a user name, a password and a fragment"
+        "it is not an http(s) URL of at most {URL_MAX_BYTES} bytes with no username, password, or fragment"
     )]
     Url,
     #[error(
         "its host has an internal address; add that network to outbound.allow_networks on each node"
     )]
     Internal,
-    #[error("it needs https, or the network of its host in outbound.allow_networks on each node")]
+    #[error(
+        "it must use https, unless its host's network is in outbound.allow_networks on each node"
+    )]
     NotEncrypted,
-    #[error("the response has the status {0}, and Curfew follows no redirect; use the final URL")]
+    #[error(
+        "the response has the status {0}, and Curfew does not follow redirects; use the final URL"
+    )]
     Redirect(u16),
     #[error("the response has the status {0}")]
     Status(u16),
-    #[error("the response has the status {status}, and asks for a pause of {seconds} s")]
+    #[error("the response has the status {status} and asks to retry after {seconds} s")]
     RetryAfter { status: u16, seconds: u64 },
-    #[error("no complete response came within {0} s")]
+    #[error("no complete response arrived within {0} s")]
     TimedOut(u64),
     #[error("the response has more than {DOCUMENT_MAX_BYTES} bytes")]
     TooLarge,

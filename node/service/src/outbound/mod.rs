@@ -179,7 +179,7 @@ fn failure(error: &reqwest::Error, wait: Duration) -> CallError {
     cause.downcast_ref().cloned().unwrap_or_else(|| {
         let mut text: String = cause.to_string().chars().take(200).collect();
         if text.contains("UnknownIssuer") || text.contains("No CA certificates") {
-            text += "; put the CA of that server into outbound.ca_file";
+            text += "; add that server's CA certificate to outbound.ca_file";
         }
         CallError::Connection(text)
     })

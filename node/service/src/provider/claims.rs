@@ -56,10 +56,10 @@ pub(super) fn logout(
         .and_then(|it| it.get(LOGOUT_EVENT))
         .is_none()
     {
-        return Err(invalid(&format!("events must have {LOGOUT_EVENT}")));
+        return Err(invalid(&format!("events must contain {LOGOUT_EVENT}")));
     }
     if claims.get("nonce").is_some_and(|it| !it.is_null()) {
-        return Err(invalid("a logout token must have no nonce"));
+        return Err(invalid("a logout token must not contain a nonce"));
     }
     if time(claims, "exp")?.is_none() && now.ms_since(at) > LOGOUT_LIFE_MS {
         return Err(invalid("it has no exp, and is older than 10 minutes"));
@@ -106,7 +106,7 @@ pub(super) fn issued(
     if !is_for(claims, audience) {
         return Err(refused(
             "invalid_audience",
-            "aud is not the client id or audience that `curfew providers list` shows",
+            "aud is not the client ID or audience that `curfew providers list` shows",
         ));
     }
     if time(claims, "exp")?.is_some_and(|exp| now.ms_since(exp) > PROVIDER_LEEWAY_MS) {
@@ -129,7 +129,7 @@ pub(super) fn is_for(claims: &Claims, audience: &str) -> bool {
 pub(super) fn past(claims: &Claims, name: &str, now: Moment) -> Result<Option<Moment>, Problem> {
     match time(claims, name)? {
         Some(at) if at.ms_since(now) > PROVIDER_LEEWAY_MS => Err(invalid(&format!(
-            "{name} is more than 60 s ahead; compare the clocks of the provider and the cluster"
+            "{name} is more than 60 s in the future; compare the clocks of the provider and the cluster"
         ))),
         at => Ok(at),
     }
@@ -169,5 +169,5 @@ pub(super) fn invalid(why: &str) -> Problem {
 
 /// `err` is the error code of RFC 8935.
 pub(super) fn refused(err: &'static str, why: &str) -> Problem {
-    Problem::provider_token(err, format!("the token is refused: {why}"))
+    Problem::provider_token(err, format!("the token was rejected: {why}"))
 }

@@ -94,7 +94,7 @@ impl Service {
             }
             Err(error) => {
                 if known.error.as_ref() != Some(&error) {
-                    tracing::warn!(target: LOG_TARGET, error, "the node cannot fetch the keys of a provider");
+                    tracing::warn!(target: LOG_TARGET, error, "the node cannot fetch an identity provider's keys");
                 }
                 known.error = Some(error);
             }

@@ -48,7 +48,7 @@ impl ServiceCall<'_> {
         }
         let provider = find().ok_or_else(|| {
             refuse(&format!(
-                "has the iss and aud of no provider of the application {:?}; compare them with `curfew providers list`, or run `curfew providers add`",
+                "has an iss and aud that match no provider of the application {:?}; compare them with `curfew providers list`, or run `curfew providers add`",
                 self.caller.application()
             ))
         })?;
@@ -58,12 +58,12 @@ impl ServiceCall<'_> {
         let now = self.now();
         if link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
             return Err(refuse(
-                "has an iat more than 60 s ahead; compare the clocks of the provider and the cluster",
+                "has an iat more than 60 s in the future; compare the clocks of the provider and the cluster",
             ));
         }
         if now.ms_since(link.issued_at) > ID_TOKEN_AGE_MAX_MS {
             return Err(refuse(
-                "is older than an hour, so Curfew may have forgotten its logout; the user must log in again",
+                "is older than an hour, so Curfew may no longer have a record of its logout; the user must log in again",
             ));
         }
         Ok(link)

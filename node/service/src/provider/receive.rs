@@ -110,7 +110,7 @@ impl Service {
     ) -> Result<&'static str, Problem> {
         let (provider, now) = (&*added.provider, self.cluster.now());
         let source = KeySource::new(provider, token.kind).ok_or_else(|| {
-            invalid("this provider has no stream of signals; add it with --signals-audience")
+            invalid("this provider has no signal stream; add it with --signals-audience")
         })?;
         if token.text.len() > TOKEN_MAX_BYTES {
             return Err(invalid(&format!(
@@ -231,7 +231,7 @@ impl Service {
         }
         if !self.watches_logouts() {
             return Ok(Some(
-                "the provider has stopped its stream of signals".to_owned(),
+                "the provider has stopped its signal stream".to_owned(),
             ));
         }
         let note = NoteProvider {
@@ -257,16 +257,17 @@ impl Service {
             let signature = self.check_signature(source, &mut check).await;
             let problem = match signature {
                 Signature::Valid => return Ok(()),
-                Signature::Invalid => {
-                    refused("invalid_key", "no key of the provider has signed it")
-                }
+                Signature::Invalid => refused(
+                    "invalid_key",
+                    "it was not signed by any of the provider's keys",
+                ),
                 Signature::Doubtful => refused(
                     "invalid_key",
-                    "no known key has signed it. The node fetches the keys within 10 s; if one fits then, it ends the sessions",
+                    "it was not signed by any known key. The node will fetch the provider's keys within 10 s and revoke the sessions if one of them matches",
                 ),
                 Signature::Unknown => Problem::new(
                     Kind::ProviderKeysMissing,
-                    "this node cannot fetch the keys of the provider, and keeps a token for 10 minutes; `curfew providers list` has the cause",
+                    "this node cannot fetch the provider's keys and will keep the token for 10 minutes; `curfew providers list` shows the cause",
                 ),
             };
             reply.send(Err(problem.clone()));
@@ -290,7 +291,8 @@ impl Service {
                 }
                 // An earlier try may still reach the log.
                 Err(error) if deadline.has_passed() => {
-                    let detail = format!("the logout may not be stored: {error}. Send it again");
+                    let detail =
+                        format!("the logout may not have been stored: {error}. Send it again");
                     return Err(Problem::new(Kind::LogoutUnconfirmed, detail));
                 }
                 Err(_) => wait::sleep(RETRY_PAUSE).await,
@@ -330,7 +332,7 @@ impl Service {
                 target: LOG_TARGET,
                 provider,
                 error = problem.detail(),
-                "a token for a provider has ended no session"
+                "a token from an identity provider did not revoke any session"
             );
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn logouts(
         let mut named = subjects.map(|it| subs_and_sids(it, &issuers, name == SESSION_REVOKED));
         let named = named.find(|it| !it.is_empty()).ok_or_else(|| {
             invalid(
-                "its subject names no user or session of this issuer by an id; an email address is not enough. Choose the format iss_sub at the provider, with the iss of its ID tokens",
+                "its subject does not identify a user or session of this issuer by ID; an email address is not enough. At the provider, choose the format iss_sub with the iss of its ID tokens",
             )
         })?;
         let named = named.into_iter();

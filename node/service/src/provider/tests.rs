@@ -86,7 +86,7 @@ fn each_rule_of_a_logout_token_holds() {
         (json!({"sub": ""}), "sub or sid"),
         (json!({"iat": null}), "have iat"),
         (json!({"iat": "now"}), "number"),
-        (json!({"iat": NOW + 61}), "ahead"),
+        (json!({"iat": NOW + 61}), "in the future"),
         (json!({"iat": NOW - 601}), "10 minutes"),
         (json!({"exp": NOW - 61}), "expired"),
     ] {
@@ -137,7 +137,7 @@ fn signals_name_users_and_sessions_in_many_forms() {
         assert!(said.contains("iss_sub"), "{said}");
     }
     let ahead = json!({"sub_id": ada, "events": {DISABLED: {"event_timestamp": NOW + 61}}});
-    assert!(signal(&ahead).contains("ahead"));
+    assert!(signal(&ahead).contains("in the future"));
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl Service {
     pub async fn wait_for_unfinished_logouts(&self) {
         let dropped = wait::timeout(STOP_WAIT_MAX, self.provider_limits.unfinished.write());
         if dropped.await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "this node may give up logouts that it does not name");
+            tracing::warn!(target: LOG_TARGET, "this node may be abandoning logouts without logging them");
         }
     }
 }
@@ -83,12 +83,12 @@ impl Drop for UnfinishedLogouts<'_> {
                     provider,
                     login = logout.ids(),
                     is_verified,
-                    "this node gives up a logout, so its sessions may be active"
+                    "this node abandoned a logout, so its sessions may still be active"
                 ),
                 Ordering::Equal => tracing::warn!(
                     target: LOG_TARGET,
                     provider,
-                    "this node gives up more unverified logouts, and names no others in this minute"
+                    "this node abandoned more unverified logouts and will not log any others this minute"
                 ),
                 Ordering::Greater => {}
             }

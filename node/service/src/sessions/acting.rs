@@ -53,15 +53,15 @@ impl ServiceCall<'_> {
         let actor = match &own.user_id {
             _ if own.actor.is_some() => {
                 return refused(
-                    "in this session, a staff member acts as a user already; send the staff member's own session",
+                    "this is already an impersonation session; send the staff member's own session",
                 );
             }
             None => {
-                return refused("this is the session of a visitor; the staff member must log in");
+                return refused("this is an anonymous session; the staff member must log in");
             }
             Some(actor) if actor == user_id => {
                 return refused(
-                    "this is a session of the same user; start a session without actor",
+                    "this session belongs to the same user; start a session without actor",
                 );
             }
             Some(actor) => Actor {

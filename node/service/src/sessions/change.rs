@@ -73,7 +73,7 @@ impl ServiceCall<'_> {
         if !is_conditional && matches!(done.outcome, Outcome::Refused(Refusal::VersionConflict(_)))
         {
             let detail =
-                "other requests changed the session at the same time; nothing was done. Retry";
+                "other requests changed the session at the same time; no changes were made. Retry";
             return Err(Problem::new(Kind::Overloaded, detail));
         }
         Ok(AppliedWrite::from_done(done)?
@@ -137,7 +137,7 @@ impl CheckedChange {
         }
         if self.add_factor.is_some() && present.actor.is_some() {
             return Err(Problem::field(
-                "add_factor: in this session, a staff member acts as the user, and cannot prove the user's factors",
+                "add_factor: this is an impersonation session, and a staff member cannot prove the user's factors",
             ));
         }
         if self

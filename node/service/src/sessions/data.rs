@@ -23,7 +23,7 @@ impl ServiceCall<'_> {
         }
         state
             .data(found.session.rev)
-            .ok_or_else(|| Problem::new(Kind::NoData, "no data is stored beside the session"))
+            .ok_or_else(|| Problem::new(Kind::NoData, "the session has no data"))
     }
 
     /// Replaces the data. The count of the result is its new version.
@@ -42,8 +42,9 @@ impl ServiceCall<'_> {
         must_be_changeable(&found.status, id)?;
         // A revocation of the user in the value would miss this session.
         if found.session.own_key.is_some() && self.service.has_other_user(&found.session, data)? {
-            let detail = "the data names another user than the session has; nothing was done. \
-                          Store a new login under its key, through the redis listener";
+            let detail = "the data identifies a different user from the session's; no changes \
+                          were made. Store the new login under its key through the \
+                          Redis-compatible endpoint";
             return Err(Problem::new(Kind::Conflict, detail));
         }
         let version = expected.is_given().then(|| {
@@ -69,8 +70,7 @@ impl ServiceCall<'_> {
 /// The error when the data has another version than the caller expects. Without data, that is 0.
 fn mismatch(expected: &Expected, version: u64) -> Problem {
     if version == 0 {
-        let detail =
-            "no data is stored beside the session; send If-None-Match: * to store the first";
+        let detail = "the session has no data; send If-None-Match: * to create it";
         Problem::new(Kind::VersionMismatch, detail)
     } else {
         expected.mismatch("data", version)

@@ -16,7 +16,7 @@ pub fn above_cap(member: &str, cap_ms: u64) -> Problem {
     Problem::new(
         Kind::AbovePolicyCap,
         format!(
-            "{member} may be at most {}, the cap of the policy",
+            "{member} may be at most {}, the policy's limit",
             cap_ms / 1000
         ),
     )
@@ -50,9 +50,11 @@ const OF_STANDARDS: [&str; 7] = ["azp", "cnf", "events", "may_act", "nbf", "stat
 /// Why a session cannot have a claim of this name.
 fn reserved_claim(name: &str) -> Problem {
     let why = match name {
-        "act" => "it names who acts as the user; start the session with actor instead",
+        "act" => {
+            "it identifies who is impersonating the user; start the session with actor instead"
+        }
         name if OF_STANDARDS.contains(&name) => {
-            "services would read it as the standard for JWTs defines it; use another name"
+            "services would interpret it as a standard JWT claim; use another name"
         }
         _ => "Curfew sets this claim; use another name",
     };

@@ -139,7 +139,7 @@ impl Search<'_> {
             && call.state().application(name).is_none()
         {
             return Err(Problem::field(
-                "beside user_id, application must be an added application; `curfew applications list` has the names",
+                "when combined with user_id, application must be an application that has been added; `curfew applications list` shows them",
             ));
         }
         Ok(0..call.state().last_applied() + 1)

@@ -113,7 +113,7 @@ impl ServiceCall<'_> {
             return Ok(());
         }
         Err(Problem::field(
-            "replaces_token: a member runs an earlier release; leave the member out, and revoke that session afterwards",
+            "replaces_token: a member runs an earlier release; omit this field and revoke that session afterward",
         ))
     }
 
@@ -127,7 +127,7 @@ impl ServiceCall<'_> {
         let own = own.ok_or_else(|| problems::refused(Refusal::UnknownApplication(())))?;
         if asked.iter().flatten().any(|audience| *audience != own) {
             return Err(Problem::field(format!(
-                "audience: the sessions of this application have the audience {own:?}, and no other; leave the member out"
+                "audience: the sessions of this application have the audience {own:?}, and no other; omit this field"
             )));
         }
         Ok(Some(vec![own]))
@@ -158,7 +158,7 @@ impl ServiceCall<'_> {
 fn token_taken() -> Problem {
     Problem::new(
         Kind::TokenTaken,
-        "another active session has this session_token; nothing was done. Choose another one, or end that session first",
+        "another active session has this session_token; no changes were made. Choose a different token, or revoke that session first",
     )
 }
 
@@ -235,7 +235,7 @@ pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), P
         return Ok(());
     }
     Err(Problem::field(format!(
-        "attributes and claims have {bytes} bytes together, and session_data_max_bytes allows {max}"
+        "attributes and claims total {bytes} bytes, but session_data_max_bytes allows {max}"
     )))
 }
 

@@ -178,7 +178,7 @@ impl Draft {
     /// Refuses the whole transaction.
     pub(super) fn refuse(&mut self, why: String) -> Problem {
         self.refused
-            .insert(Problem::field(format!("{why}; nothing was done")))
+            .insert(Problem::field(format!("{why}; no changes were made")))
             .clone()
     }
 }

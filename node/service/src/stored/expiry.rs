@@ -106,7 +106,7 @@ impl StoredSessions<'_> {
                 application = self.application(),
                 setting,
                 allowed_seconds = lifetime.asked_ms / 1000,
-                "the application asks for a longer lifetime than the policy allows; raise the setting with `curfew policy set`"
+                "the application requested a longer lifetime than the policy allows; raise the setting with `curfew policy set`"
             );
         }
     }

@@ -190,7 +190,7 @@ impl Service {
 pub(super) fn other_application() -> Problem {
     Problem::new(
         Kind::InsufficientScope,
-        "the key belongs to another application; give each application its own prefix for keys",
+        "the key belongs to another application; give each application its own key prefix",
     )
 }
 
@@ -198,7 +198,7 @@ pub(super) fn other_application() -> Problem {
 pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
     if key.is_empty() || key.len() > SESSION_KEY_MAX_BYTES {
         return Err(Problem::field(format!(
-            "the key has {} bytes; a session's key has 1 to {SESSION_KEY_MAX_BYTES}",
+            "the key has {} bytes; a session key must have 1 to {SESSION_KEY_MAX_BYTES}",
             key.len()
         )));
     }
@@ -209,6 +209,6 @@ pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
 pub(super) fn keys_have_changed() -> Problem {
     Problem::new(
         Kind::Overloaded,
-        "the fields of the application have just changed; nothing was done. Retry",
+        "the application's fields have just changed; no changes were made. Retry",
     )
 }

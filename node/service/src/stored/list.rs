@@ -44,17 +44,19 @@ impl StoredSessions<'_> {
             return self.plain_keys(from, count);
         }
         let (found, next) = self.page(cursor, count, None);
-        let keys = found.iter().map(|(session, data)| {
-            let key = self.call.service.key_of(session, data);
-            let is_hash = StoredHash::has_signature(&data.data.0);
-            key.map(|key| ListedKey { key, is_hash }).ok_or_else(|| {
+        let keys =
+            found.iter().map(|(session, data)| {
+                let key = self.call.service.key_of(session, data);
+                let is_hash = StoredHash::has_signature(&data.data.0);
+                key.map(|key| ListedKey { key, is_hash }).ok_or_else(|| {
                 Problem::new(Kind::SecretLacking, format!(
-                    "the key of session {} is encrypted under a cluster secret that this node lacks, so the list would be \
-                     incomplete; give the nodes that secret too, and run `curfew secret rewrap`",
+                    "the key of session {} is encrypted under a cluster secret that this node \
+                     lacks, so the list would be incomplete; add that secret to the nodes and run \
+                     `curfew secret rewrap`",
                     session.id
                 ))
             })
-        });
+            });
         let next = next.or_else(|| self.has_plain_values().then_some(PLAIN_CURSOR));
         Ok((keys.collect::<Result<_, _>>()?, next.unwrap_or(0)))
     }
@@ -117,7 +119,7 @@ impl StoredSessions<'_> {
         if let Some(draft) = self.draft {
             return Err(draft
                 .borrow_mut()
-                .refuse("a transaction after WATCH cannot end all sessions".to_owned()));
+                .refuse("a transaction after WATCH cannot revoke all sessions".to_owned()));
         }
         call.audit.begin(Audited::Change, call.caller);
         call.audit.selects(
@@ -134,7 +136,7 @@ impl StoredSessions<'_> {
             .await
             .map_err(|problem| match ended {
                 0 => problem,
-                _ => in_part("only some sessions have ended", &problem),
+                _ => in_part("only some sessions were revoked", &problem),
             })
     }
 

@@ -205,6 +205,6 @@ fn command(store: &ApplicationStore, step: MoveStep) -> Command {
 pub(super) fn secret_lacking() -> Problem {
     Problem::new(
         Kind::SecretLacking,
-        "a key is encrypted under a cluster secret that this node lacks; give the nodes that secret too, and run `curfew secret rewrap`",
+        "a key is encrypted under a cluster secret that this node lacks; add that secret to the nodes and run `curfew secret rewrap`",
     )
 }

@@ -172,7 +172,7 @@ fn add_ended(ended: &mut u64, results: Vec<Result<u64, Problem>>) -> Result<(), 
     let problems = results.into_iter().filter_map(Result::err);
     match problems.max_by_key(|problem| problem.kind() == Kind::OutcomeUnknown) {
         Some(problem) if *ended == 0 => Err(problem),
-        Some(problem) => Err(in_part("only some sessions have ended", &problem)),
+        Some(problem) => Err(in_part("only some sessions were revoked", &problem)),
         None => Ok(()),
     }
 }

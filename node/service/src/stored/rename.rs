@@ -38,7 +38,7 @@ impl StoredSessions<'_> {
                 (Some(_), Some(_)) if old == new => return Ok(Some(replaces)),
                 (Some(_), Some(_)) => return store.rename_plain(from, to, &found, replaces).await.map(Some),
                 _ => return Err(Problem::field(
-                    "one key is that of a session, and the other a plain key; RENAME cannot change the kind",
+                    "one key is a session key and the other is a non-session key; RENAME cannot convert between the two",
                 )),
             }
             let is_taken = store.drafted(new, |key| key.has_session())? == Some(true);

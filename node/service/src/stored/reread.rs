@@ -42,7 +42,7 @@ pub async fn walk_while_leading(service: Weak<Service>) {
         }
         if let Some(problem) = failed.as_ref().filter(|_| !has_warned) {
             let error = problem.detail();
-            tracing::warn!(target: LOG_TARGET, error, "a stored key cannot follow the new patterns yet");
+            tracing::warn!(target: LOG_TARGET, error, "a stored key cannot be converted to match the new patterns yet");
         }
         has_warned = failed.is_some();
         let has_advanced = match walk.filter(|_| may_walk) {
@@ -67,7 +67,7 @@ async fn step(service: Arc<Service>, walk: Walk) -> bool {
     let done = propose_as_node(&cluster, Command::Reread(reread)).await;
     let now = cluster.view().read().walk();
     if now.is_none() {
-        tracing::info!(target: LOG_TARGET, "the stored sessions were read again");
+        tracing::info!(target: LOG_TARGET, "the stored sessions were reindexed");
     }
     done.is_ok_and(|done| now != Some(walk) || matches!(done.outcome, Outcome::Count(1..)))
 }

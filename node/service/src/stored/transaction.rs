@@ -166,7 +166,7 @@ impl StoredSessions<'_> {
             .any(|put| put.condition == PutCondition::Moved(()))
         {
             return Err(Problem::field(
-                "a transaction after WATCH that renames a key can start no other session; nothing was done",
+                "a transaction after WATCH that renames a key cannot start another session; no changes were made",
             ));
         }
         let late = self.count_late(&writes, &starts);
@@ -282,7 +282,7 @@ impl StoredSessions<'_> {
             Ok(done) if done == all => Ok(true),
             Ok(_) => Err(in_part(
                 IN_PART,
-                &Problem::field("a limit of the cluster is reached"),
+                &Problem::field("a cluster limit has been reached"),
             )),
             Err(problem) if problem.kind() == Kind::VersionMismatch => Ok(false),
             Err(problem) => Err(as_other_application(problem)),
@@ -306,4 +306,4 @@ impl StoredSessions<'_> {
     }
 }
 
-const IN_PART: &str = "only some writes of the transaction were done";
+const IN_PART: &str = "only some of the transaction's writes were applied";

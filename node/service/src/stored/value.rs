@@ -196,7 +196,7 @@ impl ValueReader {
 fn check_inspected(mut found: Inspected) -> Result<Inspected, Problem> {
     if found.reading == Reading::TooLarge {
         return Err(Problem::too_large(
-            "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",
+            "the decompressed value has more than 16 MiB or two million elements, so Curfew cannot find its user; store less in the session",
         ));
     }
     if found

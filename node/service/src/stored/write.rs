@@ -52,7 +52,7 @@ impl StoredSessions<'_> {
     ) -> Result<bool, Problem> {
         if StoredHash::has_signature(value) {
             return Err(Problem::field(
-                "the value begins with the bytes by which Curfew tells a hash; store another one",
+                "the value begins with the bytes that Curfew uses to mark a hash; store a different value",
             ));
         }
         self.put_value(key, value, lifetime, condition).await

@@ -28,14 +28,14 @@ pub fn secret_text(secret: &[u8]) -> String {
 /// Why a receiver does not have a message.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    #[error("the call to the URL failed: {0}")]
+    #[error("the request to the URL failed: {0}")]
     Call(#[from] CallError),
     #[error("the node cannot decrypt the secret: {0}")]
     Secret(#[from] UnwrapError),
-    #[error("the webhook has had no secret since a theft; run `curfew webhooks rotate`")]
+    #[error("the webhook's secret was removed after a compromise; run `curfew webhooks rotate`")]
     NoSecret,
     #[error(
-        "the values of its headers were stolen; change them at the receiver, and run `curfew webhooks headers`"
+        "its header values were compromised; change them at the receiver, and run `curfew webhooks headers`"
     )]
     NoHeaders,
 }

@@ -109,7 +109,7 @@ impl WebhookSender {
                     Err(error) => {
                         let now = service.clock.boot();
                         if failing_since.is_none() {
-                            tracing::warn!(target: LOG_TARGET, webhook = self.webhook.name, %error, "a webhook fails");
+                            tracing::warn!(target: LOG_TARGET, webhook = self.webhook.name, %error, "webhook delivery is failing");
                         }
                         let failing_ms = now.ms_since(*failing_since.get_or_insert(now));
                         let pause = retry_pause(failing_ms, &error);

@@ -28,7 +28,7 @@ impl fmt::Display for Census {
         write!(out, "{}", self.sessions)?;
         if self.visitors > 0 {
             let (users, visitors) = (self.with_user(), self.visitors);
-            write!(out, " ({users} of users, {visitors} of visitors)")?;
+            write!(out, " ({users} with a user, {visitors} anonymous)")?;
         }
         Ok(())
     }

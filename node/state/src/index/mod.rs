@@ -125,7 +125,7 @@ impl Indexes {
         for keyed in tables.keyed.values() {
             if indexes.by_scope.insert(keyed.scope, keyed.index).is_some() {
                 return Err(LoadError::Contradiction(
-                    "two keyed writes have the same name",
+                    "two idempotent writes have the same name",
                 ));
             }
         }

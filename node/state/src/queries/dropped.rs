@@ -21,13 +21,18 @@ impl State {
         match command {
             Command::Revoke(revoke) => self.describe_selected(&revoke.selector),
             Command::Start(start) => (start.earlier.iter())
-                .flat_map(|it| describe("end of the replaced", self.session_by_token(&it.token)))
+                .flat_map(|it| {
+                    describe(
+                        "revocation of the replaced",
+                        self.session_by_token(&it.token),
+                    )
+                })
                 .collect(),
             Command::Patch(patch) => {
                 let what = match (patch.token.is_some(), patch.at_once) {
-                    (true, true) => "new token and change at once of",
+                    (true, true) => "new token and immediate change for",
                     (true, false) => "new token for",
-                    (false, true) => "change at once of",
+                    (false, true) => "immediate change of",
                     (false, false) => return Vec::new(),
                 };
                 describe(what, self.session(&patch.session_id))
@@ -43,10 +48,12 @@ impl State {
                 })
                 .collect(),
             Command::WritePlain(write) => describe_plain(write),
-            Command::DropVisitors(revs) => describe("end of", self.sessions_at(revs)),
+            Command::DropVisitors(revs) => describe("revocation of", self.sessions_at(revs)),
             Command::Exclude(exclude) => self.describe_exclusions(exclude),
             Command::LogOut(logout) => self.describe_logout(logout),
-            Command::RevokeApiKey(revoke) => one(format!("end of {}", self.name_key(revoke.id))),
+            Command::RevokeApiKey(revoke) => {
+                one(format!("revocation of {}", self.name_key(revoke.id)))
+            }
             Command::RotateApiKey(rotate) => {
                 one(format!("new secret for {}", self.name_key(rotate.id)))
             }
@@ -55,19 +62,21 @@ impl State {
                 one(format!("withdrawal of the signing key {}", withdraw.kid))
             }
             Command::EndStolen(_) => {
-                one("end of what a thief can use (`curfew secret replace`)".to_owned())
+                one("revocation of compromised credentials (`curfew secret replace`)".to_owned())
             }
-            Command::RecoverClock(_) => {
-                one("end of all sessions and signing keys (`curfew recover clock`)".to_owned())
-            }
+            Command::RecoverClock(_) => one(
+                "revocation of all sessions and signing keys (`curfew recover clock`)".to_owned(),
+            ),
             Command::RemoveApplication(name) => one(format!("removal of the application {name}")),
             Command::RemoveProvider(name) => one(format!("removal of the provider {name}")),
             Command::SetPolicy(_) | Command::SetSettings(_) => {
                 one("change of the policy, which may shorten sessions".to_owned())
             }
             Command::ChangeCa(change) => match change {
-                CaChange::Retire(_) => one("end of the earlier CA (`curfew ca retire`)".to_owned()),
-                CaChange::Reset(_) => one("end of all CAs (`curfew ca reset`)".to_owned()),
+                CaChange::Retire(_) => {
+                    one("retirement of the previous CA (`curfew ca retire`)".to_owned())
+                }
+                CaChange::Reset(_) => one("removal of all CAs (`curfew ca reset`)".to_owned()),
                 CaChange::Create(_) | CaChange::Add(_) | CaChange::Activate(_) => Vec::new(),
             },
             Command::ChangeWebhook(it) => match it.change {
@@ -125,22 +134,24 @@ impl State {
     }
 
     fn describe_selected(&self, selector: &Selector) -> Vec<String> {
-        let by_id = |id: &SessionId| describe("end of", self.session(id));
+        let by_id = |id: &SessionId| describe("revocation of", self.session(id));
         match selector {
             Selector::SessionId(id) => by_id(id),
             Selector::Version(version) => by_id(&version.session_id),
-            Selector::Token(token) => describe("end of", self.session_by_token(token)),
-            Selector::Listed(revs) => describe("end of", self.sessions_at(revs)),
+            Selector::Token(token) => describe("revocation of", self.session_by_token(token)),
+            Selector::Listed(revs) => describe("revocation of", self.sessions_at(revs)),
             Selector::User(UserSelector {
                 user_id,
                 except_session_id,
             }) => {
                 let except = except_session_id.map(|id| format!(", except {id}"));
                 let except = except.unwrap_or_default();
-                vec![format!("end of all sessions of user {user_id}{except}")]
+                vec![format!(
+                    "revocation of all sessions of user {user_id}{except}"
+                )]
             }
             Selector::IssuedBefore(moment) => {
-                vec![format!("end of all sessions issued before {moment}")]
+                vec![format!("revocation of all sessions issued before {moment}")]
             }
         }
     }
@@ -151,11 +162,11 @@ impl State {
         let ends = |it: &Arc<Session>| {
             it.user_id.is_some() && it.user_id != put.user_id && !put.facts.is_unreadable
         };
-        describe("end of the stored", present.filter(ends))
+        describe("revocation of the stored", present.filter(ends))
     }
 
     fn describe_deletion(&self, token: &TokenHash) -> Vec<String> {
-        describe("end of the stored", self.session_by_token(token))
+        describe("revocation of the stored", self.session_by_token(token))
     }
 
     fn describe_exclusions(&self, exclude: &Exclude) -> Vec<String> {
@@ -168,7 +179,7 @@ impl State {
                 Excluded::Key(_) => "the session under one key".to_owned(),
                 Excluded::All(()) => "all sessions".to_owned(),
             };
-            format!("end of {whose}{before} in {applications}, for an import or a walk")
+            format!("revocation of {whose}{before} in {applications}, for an import or a reindex")
         };
         exclude.subjects.iter().map(describe).collect()
     }
@@ -209,7 +220,7 @@ impl State {
 /// A deleted plain value may have been a token for one use.
 fn describe_plain(write: &PlainWrite) -> Vec<String> {
     let deletes = write.change == PlainChange::Delete(());
-    let text = || format!("deletion of a plain value of {}", write.application);
+    let text = || format!("deletion of a non-session key of {}", write.application);
     deletes.then(text).into_iter().collect()
 }
 
@@ -217,7 +228,7 @@ fn describe(what: &str, sessions: impl IntoIterator<Item = Arc<Session>>) -> Vec
     let live = sessions.into_iter().filter(|it| it.ended.is_none());
     let lines = live.map(|session| match &session.user_id {
         Some(user) => format!("{what} session {} of user {user}", session.id),
-        None => format!("{what} session {} of a visitor", session.id),
+        None => format!("{what} session {} (anonymous)", session.id),
     });
     lines.collect()
 }

@@ -168,7 +168,7 @@ fn answers_are_those_of_redis() {
         ("NONSENSE x", "-ERR unknown command 'NONSENSE'"),
         (
             "INCR counter",
-            "-ERR INCR is not for sessions. Name the keys of counters with `curfew applications fields NAME --plain PATTERN`",
+            "-ERR INCR is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`",
         ),
     ] {
         let words: Vec<_> = command
@@ -292,7 +292,7 @@ fn wrong_password_is_reported_once() {
     assert!(
         client
             .read_raw()
-            .starts_with("-WRONGPASS the user name must be")
+            .starts_with("-WRONGPASS the username must be")
     );
     assert_eq!(client.call(&["AUTH", "root", KEY]), "+OK\r\n");
     assert_eq!(client.say("PING"), "+PONG\r\n");

@@ -40,13 +40,10 @@ fn no_revocation_ends_a_plain_value() {
         (&format!("TTL {account}"), ":-1"),
         (&format!("GET {account}"), &bulk(value)),
         ("SET other:acc:2 x", OK),
-        (
-            "RENAME other:acc:2 acc:2",
-            "-ERR one key is that of a session",
-        ),
+        ("RENAME other:acc:2 acc:2", "-ERR one key is a session key"),
         (
             &format!("RENAME {account} other:acc:3"),
-            "-ERR one key is that of a session",
+            "-ERR one key is a session key",
         ),
         ("KEYS *acc:*", "*2\r\n"),
         ("DBSIZE", ":2"),
@@ -87,7 +84,7 @@ fn quota_refuses_growth_only() {
     shop.expect(&[
         ("SET q:1 a", OK),
         ("SET q:2 b", OK),
-        ("SET q:3 c", "-OOM the plain values"),
+        ("SET q:3 c", "-OOM the application's non-session keys"),
         ("INCR q:3", "-OOM"),
         ("SET q:1 z", OK),
         ("DEL q:2", ":1"),

@@ -10,8 +10,8 @@ fn each_kind_of_refusal_is_a_finding() {
     let (foreign, large) = (other.store(&json!({})), "x".repeat(70_000));
     shop.expect(&[
         ("JSON.GET secret-key", "-ERR unknown command"),
-        ("SADD members secret-value", "-ERR SADD is not for sessions"),
-        ("INCR hits:secret-user", "-ERR INCR is not for"),
+        ("SADD members secret-value", "-ERR SADD is not supported"),
+        ("INCR hits:secret-user", "-ERR INCR is not supported"),
         ("EVAL return(1) 0", "-ERR this script"),
         (&format!("SET secret-key {large}"), "-ERR the value has"),
         (&format!("GET {foreign}"), "-NOPERM"),

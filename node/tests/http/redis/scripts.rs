@@ -192,7 +192,7 @@ fn window_begins_with_its_first_count() {
         ),
         (
             "EVALSHA ebd3cc05b1e73798b9e59a5db2d6c5dc10c862cc 1 127.0.0.1|/sign-in 10",
-            "-ERR INCR is not for sessions",
+            "-ERR INCR is not supported on session keys",
         ),
         (
             "EVALSHA ebd3cc05b1e73798b9e59a5db2d6c5dc10c862cc 1 a 0",

@@ -238,7 +238,7 @@ fn every_limit_of_a_start_is_enforced() {
         node.post("/v1/sessions", &all)
             .expect(400, "invalid_field")
             .detail()
-            .contains("too large together")
+            .contains("too large combined")
     );
 }
 

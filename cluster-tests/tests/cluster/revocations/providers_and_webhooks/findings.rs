@@ -101,7 +101,7 @@ fn provider_may_be_reached_under_another_name() {
     body["metadata_url"] = json!(format!("{inside}/.well-known/openid-configuration"));
     let refused = shop.admin("providers", &body, 400);
     assert!(
-        text(&refused["detail"]).contains("names another issuer"),
+        text(&refused["detail"]).contains("specifies a different issuer"),
         "{refused}"
     );
     (body["metadata_url"], body["keys_url"]) = (Value::Null, json!(format!("{inside}/keys")));

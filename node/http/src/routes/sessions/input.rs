@@ -594,11 +594,11 @@ mod tests {
         let unknown = refused(&json!({"user_id": "u", "ttl": 1}));
         assert_eq!(
             (unknown.0, unknown.1.as_str()),
-            (Kind::UnknownField, "the member ttl is not known")
+            (Kind::UnknownField, "the field ttl is not recognized")
         );
         let unknown =
             refused(&json!({"user_id": "u", "factors": [{"method": "pwd", "at": past, "id": 1}]}));
-        assert_eq!(unknown.1, "the member factors[0].id is not known");
+        assert_eq!(unknown.1, "the field factors[0].id is not recognized");
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub struct SessionId(pub [u8; 16]);
 public_id!(
     SessionId,
     SESSION_ID_PREFIX,
-    "a session id is ses_ and 22 characters of base64url"
+    "a session ID must be ses_ followed by 22 base64url characters"
 );
 
 /// The SHA-256 of a session token. The token itself is never stored.
@@ -119,7 +119,7 @@ impl FromStr for StoreUuid {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let wrong = InvalidId("a store uuid is 32 hexadecimal digits in groups of 8-4-4-4-12");
+        let wrong = InvalidId("a store UUID must be 32 hexadecimal digits in groups of 8-4-4-4-12");
         let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
         if digits.len() != 32 || !digits.iter().all(u8::is_ascii_hexdigit) {
             return Err(wrong);
@@ -170,7 +170,7 @@ impl FromStr for ClusterId {
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let wrong =
-            InvalidId("a cluster id is eight lower-case hexadecimal digits, not all of them zero");
+            InvalidId("a cluster ID must be eight lowercase hexadecimal digits, not all zero");
         cluster_digits(text)
             .filter(|id| *id != 0)
             .map(Self)
@@ -199,7 +199,7 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let wrong = InvalidId(
-            "a position is a cluster id, a dot and a decimal log index, as in 7f3ac210.4711",
+            "a position must be a cluster ID, a dot, and a decimal log index, as in 7f3ac210.4711",
         );
         let (cluster, index) = text.split_once('.').ok_or_else(|| wrong.clone())?;
         let canonical =

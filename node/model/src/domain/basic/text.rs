@@ -56,7 +56,7 @@ pub fn check_issuer(text: &str) -> Result<(), InvalidText> {
         return Ok(());
     }
     Err(InvalidText(format!(
-        "{text:?} is not an http(s) URL of at most {ISSUER_MAX_BYTES} bytes without query and fragment (RFC 8414)"
+        "{text:?} is not an http(s) URL of at most {ISSUER_MAX_BYTES} bytes with no query or fragment (RFC 8414)"
     )))
 }
 

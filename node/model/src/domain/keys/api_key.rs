@@ -14,7 +14,7 @@ pub struct ApiKeyId(pub [u8; 12]);
 public_id!(
     ApiKeyId,
     API_KEY_ID_PREFIX,
-    "the id of an API key is key_ and 16 characters of base64url"
+    "an API key ID must be key_ followed by 16 base64url characters"
 );
 
 /// An API key in the replicated state. The state holds only the hash of the key.

@@ -14,7 +14,7 @@ pub struct InvitationId(pub [u8; 12]);
 public_id!(
     InvitationId,
     INVITATION_ID_PREFIX,
-    "the id of an invitation is inv_ and 16 characters of base64url"
+    "an invitation ID must be inv_ followed by 16 base64url characters"
 );
 
 /// An invitation in the replicated state. The state holds only the hash of its secret.
@@ -60,10 +60,10 @@ impl Invitation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvitationRefusal {
     /// The invitation has expired.
-    #[error("the invitation has expired: make another one with `curfew cluster invite`")]
+    #[error("the invitation has expired: create a new one with `curfew cluster invite`")]
     Expired,
     /// The allowed number of nodes has joined with it.
-    #[error("the invitation has been used: make another one with `curfew cluster invite`")]
+    #[error("the invitation has been used: create a new one with `curfew cluster invite`")]
     Used,
 }
 

@@ -191,8 +191,9 @@ impl Rules<'_> {
         let needed = timing.staleness_needed_ms();
         if needed > value {
             let message = format!(
-                "{value} is too short: raft.refresh_interval_ms ({refresh_interval_ms}) + feed.heartbeat_ms ({feed_heartbeat_ms}) + \
-                 a change of leader (2 x raft.election_max_ms + 100 = {leader_change_ms}) make {needed}"
+                "{value} is too short: raft.refresh_interval_ms ({refresh_interval_ms}) + \
+                 feed.heartbeat_ms ({feed_heartbeat_ms}) + a leader election (2 x \
+                 raft.election_max_ms + 100 = {leader_change_ms}) add up to {needed}"
             );
             self.refuse("max_staleness_ms", message);
         }

@@ -125,20 +125,20 @@ const fn other(name: &'static str, help: &'static str) -> Setting {
 /// All settings, in the order in which the API shows them.
 #[rustfmt::skip] // One line for each setting is easier to compare.
 pub static SETTINGS: &[Setting] = &[
-    number!("session_ttl_seconds", session_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Lifetime of a session that names none"),
-    number!("session_ttl_max_seconds", session_ttl_max_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Longest lifetime that a session may ask for"),
-    seconds_or_none!("idle_timeout_seconds", idle_timeout_ms, "Idle time-out of a session that names none"),
-    seconds_or_none!("idle_timeout_max_seconds", idle_timeout_max_ms, "Longest idle time-out that a session may ask for"),
+    number!("session_ttl_seconds", session_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Default session lifetime"),
+    number!("session_ttl_max_seconds", session_ttl_max_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime that can be requested for a session"),
+    seconds_or_none!("idle_timeout_seconds", idle_timeout_ms, "Default idle timeout of a session"),
+    seconds_or_none!("idle_timeout_max_seconds", idle_timeout_max_ms, "Maximum idle timeout that can be requested for a session"),
     number!("jwt_ttl_seconds", jwt_ttl_seconds, Seconds, 10..=JWT_TTL_MAX_SECONDS, "Lifetime of a JWT"),
-    number!("leeway_seconds", leeway_seconds, Seconds, 0..=30, "How far the clocks of nodes and verifiers may differ"),
-    number!("max_staleness_ms", max_staleness_ms, Milliseconds, 500..=60_000, "How long a revoked session may still be accepted if the cluster is disturbed"),
+    number!("leeway_seconds", leeway_seconds, Seconds, 0..=30, "Maximum allowed clock skew between nodes and verifiers"),
+    number!("max_staleness_ms", max_staleness_ms, Milliseconds, 500..=60_000, "Maximum time that a revoked session may still be accepted during a failure"),
     other("refresh_by_expired_jwt", "How long an expired JWT can be exchanged for a new one: off, within, {\"within_seconds\":N} or on"),
     other("rotate_on_reauthentication", "Whether a session gets a new token when a factor is added"),
-    number!("tombstone_retention_seconds", tombstone_retention_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the end of a session can be explained"),
-    number!("sessions_max", sessions_max, Sessions, 1..=50_000_000, "Most sessions of the cluster, with those that have ended and are still kept"),
+    number!("tombstone_retention_seconds", tombstone_retention_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the record of an ended session is retained"),
+    number!("sessions_max", sessions_max, Sessions, 1..=50_000_000, "Maximum number of sessions in the cluster, including ended sessions that are still retained"),
     Setting {
         name: "sessions_per_user_max",
-        help: "Most active sessions of one user",
+        help: "Maximum number of active sessions per user",
         number: Some(NumberSetting {
             unit: SettingUnit::Sessions,
             range: 1..=10_000,
@@ -152,14 +152,14 @@ pub static SETTINGS: &[Setting] = &[
     },
     other("sessions_per_user_mode", "What happens at that limit: evict_oldest or refuse"),
     number!("key_lead_seconds", key_lead_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the next signing key is published before it signs"),
-    number!("key_rotation_seconds", key_rotation_ms * 1000, Seconds, 60..=366 * DAY_SECONDS, "How long a key signs"),
+    number!("key_rotation_seconds", key_rotation_ms * 1000, Seconds, 60..=366 * DAY_SECONDS, "How long a signing key is used before it is rotated"),
     other("jwt_alg", "Algorithm of new signing keys: ES256, RS256 or EdDSA"),
     number!("idempotency_retention_seconds", idempotency_retention_ms * 1000, Seconds, 600..=DAY_SECONDS, "How long the cluster remembers a write with an Idempotency-Key"),
-    number!("session_data_max_bytes", session_data_max_bytes, Bytes, 0..=1_048_576, "Most bytes of the data beside a session, and of its attributes and claims together"),
-    number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Longest lifetime of the session of a visitor who has not logged in"),
-    number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Most sessions of visitors; a further one replaces the oldest one that was never changed"),
-    number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Most bytes of the data beside all sessions"),
-    other("acr", "The combinations of factors that reach each assurance level"),
+    number!("session_data_max_bytes", session_data_max_bytes, Bytes, 0..=1_048_576, "Maximum size of a session's data, and of its attributes and claims combined"),
+    number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime of an anonymous session"),
+    number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Maximum number of anonymous sessions; at the limit, a new one evicts the oldest that was never modified"),
+    number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Maximum total size of the data attached to all sessions"),
+    other("acr", "The combinations of factors that satisfy each assurance level"),
 ];
 
 /// The values of `audit_retention_seconds`.
@@ -168,14 +168,14 @@ pub const AUDIT_RETENTION_SECONDS: RangeInclusive<u64> = 1..=TEN_YEARS_SECONDS;
 /// The settings that the cluster stores beside the policy. They are changed in the same way.
 pub static SETTINGS_BESIDE: &[Setting] = &[
     other("issuer", "Issuer of the JWTs"),
-    other("jwt_typ", "Type in the header of the JWTs: at+jwt or JWT"),
+    other("jwt_typ", "Value of the JWT typ header: at+jwt or JWT"),
     other(
         "audit_entries_max",
-        "Entries of the audit log that are kept, at most 1000000",
+        "Number of audit log entries to retain, at most 1000000",
     ),
     Setting {
         name: "audit_retention_seconds",
-        help: "Time for which the audit log keeps an entry; null for no limit",
+        help: "How long audit log entries are retained; null for no limit",
         number: Some(NumberSetting {
             unit: SettingUnit::Seconds,
             range: AUDIT_RETENTION_SECONDS,

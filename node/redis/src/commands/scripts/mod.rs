@@ -137,7 +137,7 @@ pub(crate) async fn script(call: CommandCall<'_>) -> CommandReply {
             Ok(Reply::Array(known.collect()))
         }
         _ => Err(CommandError::new(
-            "ERR unknown subcommand; this listener knows SCRIPT LOAD and SCRIPT EXISTS",
+            "ERR unknown subcommand; this endpoint supports SCRIPT LOAD and SCRIPT EXISTS",
         )),
     }
 }
@@ -157,7 +157,7 @@ fn by_text(text: &[u8]) -> CommandResult<&'static KnownScript> {
     };
     by_hash(sha1.as_bytes()).or_else(by_letters).ok_or_else(|| {
         CommandError::refusal(RefusalKind::Script, format!(
-            "ERR this script is not for sessions, and Curfew knows no lock or counter with the SHA-1 {sha1}. It runs no Lua: give that use a Redis of its own"
+            "ERR this script is not supported: Curfew recognizes no lock or counter script with the SHA-1 {sha1}. Curfew does not run Lua: use a separate Redis server for this script"
         ))
     })
 }

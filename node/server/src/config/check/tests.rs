@@ -230,7 +230,7 @@ fn members_are_told_apart() {
 #[test]
 fn max_staleness_covers_a_change_of_leader() {
     assert_refused(
-        "raft.refresh_interval_ms (100) + feed.heartbeat_ms (250) + a change of leader (2 x raft.election_max_ms + 100 = 700) make 1050",
+        "raft.refresh_interval_ms (100) + feed.heartbeat_ms (250) + a leader election (2 x raft.election_max_ms + 100 = 700) add up to 1050",
         |config| {
             set(config, "max_staleness_ms", 1_049);
         },

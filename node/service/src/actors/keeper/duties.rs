@@ -71,7 +71,7 @@ pub(crate) enum DutyError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// `apply` refused the command.
-    #[error("the cluster refused a periodic command: {0:?}")]
+    #[error("the cluster rejected a periodic command: {0:?}")]
     Refused(Refusal),
 }
 

@@ -209,27 +209,28 @@ impl Maintenance {
         let disabled = shared.settings.disabled_tasks;
         let duty =
             async move { duties::round(&*shared.proposer, &shared.ring, before, disabled).await };
-        let then =
-            |ending: Result<DutyBacklog, DutyError>, keeper: &mut Self, ctx: &mut Context<Self>| {
-                keeper.on_duty = false;
-                match ending {
-                    Ok(backlog) => {
-                        keeper.pause = Pause::default();
-                        if backlog == DutyBacklog::Grows {
-                            keeper.go_on_duty(backlog, ctx);
-                        }
-                    }
-                    Err(error) => {
-                        keeper.pause.failed();
-                        tracing::debug!(
-                            target: LOG_TARGET,
-                            %error,
-                            rounds = keeper.pause.left,
-                            "the periodic work of the leader failed and pauses"
-                        );
+        let then = |ending: Result<DutyBacklog, DutyError>,
+                    keeper: &mut Self,
+                    ctx: &mut Context<Self>| {
+            keeper.on_duty = false;
+            match ending {
+                Ok(backlog) => {
+                    keeper.pause = Pause::default();
+                    if backlog == DutyBacklog::Grows {
+                        keeper.go_on_duty(backlog, ctx);
                     }
                 }
-            };
+                Err(error) => {
+                    keeper.pause.failed();
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        %error,
+                        rounds = keeper.pause.left,
+                        "the leader's periodic maintenance failed and will be retried after a pause"
+                    );
+                }
+            }
+        };
         ctx.spawn(duty.into_actor(self).map(then));
     }
 

@@ -94,7 +94,7 @@ fn visitors_are_counted_apart() {
     visit(&mut world, 2);
     world.start("ann", 3);
     let active = world.state.active_census().to_string();
-    assert_eq!(active, "3 (1 of users, 2 of visitors)");
+    assert_eq!(active, "3 (1 with a user, 2 anonymous)");
     world.wait(10 * SECOND);
     // No record has this ending yet.
     world.run(revoke(Selector::IssuedBefore(world.now)));
@@ -107,7 +107,7 @@ fn visitors_are_counted_apart() {
     world.reap(10);
     world.state.assert_consistent();
     let records = ["shop", "forum"].map(|it| world.state.records_of_application(it).to_string());
-    assert_eq!(records, ["4 (1 of users, 3 of visitors)", "0"]);
+    assert_eq!(records, ["4 (1 with a user, 3 anonymous)", "0"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use curfew_model::command::{ResetRoot, Transaction};
 fn every_selector_names_what_it_ends() {
     let mut world = World::newest();
     let session = world.start("ann", 1);
-    let named = [format!("end of session {} of user ann", id(1))];
+    let named = [format!("revocation of session {} of user ann", id(1))];
     let describe = |command| world.state.describe_revocations(&command);
     for selector in [
         Selector::SessionId(id(1)),
@@ -19,11 +19,17 @@ fn every_selector_names_what_it_ends() {
     }
     assert_eq!(
         describe(revoke_user("ann", Some(1))),
-        [format!("end of all sessions of user ann, except {}", id(1))]
+        [format!(
+            "revocation of all sessions of user ann, except {}",
+            id(1)
+        )]
     );
     assert_eq!(
         describe(revoke(Selector::IssuedBefore(world.now))),
-        [format!("end of all sessions issued before {}", world.now)]
+        [format!(
+            "revocation of all sessions issued before {}",
+            world.now
+        )]
     );
     let root_key = SecretHash([1; 32]);
     assert_eq!(
@@ -60,7 +66,7 @@ fn transaction_names_its_deletions_and_logouts() {
     let transaction = Command::Transaction(Transaction { read, writes });
     let expected = [1, 2].map(|key| {
         let id = world.state.session_by_token(&token(key)).unwrap().id;
-        format!("end of the stored session {id} of user user-{key}")
+        format!("revocation of the stored session {id} of user user-{key}")
     });
     assert_eq!(world.state.describe_revocations(&transaction), expected);
 }
