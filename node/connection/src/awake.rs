@@ -1,7 +1,7 @@
-//! For how long the bytes that a thread reads may have waited in their socket.
+//! Estimates the longest time that incoming data could have spent in the socket buffer.
 //!
 //! The kernel accepts data while a process is stopped or a thread is blocked, and a read does not
-//! tell its age. So each thread of a listener notes when it runs.
+//! report the data's age. Each listener thread therefore records when it runs.
 
 use curfew_platform::clock::{BootTime, Clock, wait};
 use std::cell::Cell;

@@ -33,7 +33,7 @@ pub struct Certificate {
     pub expires_at: Option<u64>,
 }
 
-/// Why a certificate cannot be used, by the file to correct. The texts never quote the files.
+/// Why a certificate cannot be used, by the file that needs fixing. Messages never quote the files.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CertificateError {
     /// The certificate file is wrong.
@@ -45,12 +45,12 @@ pub enum CertificateError {
 }
 
 impl Certificate {
-    /// Reads two PEM texts: the certificate chain, with the server's own certificate first, and the
-    /// private key.
+    /// Parses a PEM certificate chain, with the server's own certificate first, and a PEM private
+    /// key.
     ///
     /// # Errors
-    /// The certificate or the key is damaged, TLS cannot use its type, or the key belongs to
-    /// another certificate.
+    /// If the certificate or key is damaged, TLS does not support its type, or the key belongs to a
+    /// different certificate.
     pub fn from_pem(certificates: &str, private_key: &str) -> Result<Self, CertificateError> {
         let damaged = "contains damaged PEM data: copy the whole file again";
         let chain: Vec<_> = CertificateDer::pem_slice_iter(certificates.as_bytes())

@@ -1,8 +1,8 @@
-//! The open connections of a listener, and which of them are closed because they are idle.
+//! Tracks a listener's open connections and closes idle ones.
 //!
-//! The HTTP library limits only the time for the head of a connection's first request. Here every
-//! connection without a request in progress has a time limit, and may be closed earlier to make
-//! room for new ones when the listener is nearly full.
+//! The HTTP library applies a timeout only to the headers of a connection's first request. This
+//! module applies one to every connection that has no request in progress, and closes such
+//! connections early to make room when the listener is nearly full.
 
 use curfew_telemetry::names;
 use futures::future::{AbortHandle, Abortable};

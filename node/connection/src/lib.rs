@@ -1,5 +1,4 @@
-//! The connections of a listener, below HTTP requests: the sockets, TLS, and how long a connection
-//! may be idle.
+//! A listener's connection layer, below HTTP: sockets, TLS, and idle timeouts.
 
 #![forbid(unsafe_code)]
 #![expect(

@@ -1,4 +1,4 @@
-//! The last answer to a client that speaks another protocol than the port.
+//! Sends a final response to a client that uses the wrong protocol for the port.
 
 use curfew_platform::clock::wait;
 use std::io;
@@ -17,7 +17,7 @@ pub async fn refuse(
     stream.write_all(due).await?;
     stream.write_all(refusal.as_bytes()).await?;
     stream.shutdown().await?;
-    // Closing with unread bytes resets the connection, and the client may lose the answer.
+    // Closing with unread data resets the connection, so the client could lose the response.
     let _ = wait::timeout(REFUSAL_WAIT_MAX, copy(&mut stream, &mut sink())).await;
     Ok(())
 }

@@ -37,7 +37,7 @@ pub struct ServerSocket {
     pub socket: TcpListener,
     /// The number of threads.
     pub workers: usize,
-    /// About how many connections there may be. Further ones wait in the kernel's queue.
+    /// The approximate connection limit. Additional connections wait in the kernel's backlog.
     pub connections_max: usize,
     pub idle_rule: IdleRule,
 }
@@ -68,8 +68,8 @@ impl RunningServer {
 }
 
 impl ServerSocket {
-    /// Starts the threads. Each of them serves its connections with a service of its own, which
-    /// `serving` creates. Must be called on an actix system.
+    /// Starts the worker threads. Each thread serves its connections with a separate service, which
+    /// `serving` creates. Must be called within an actix system.
     pub fn serve<NewService, Factory>(
         self,
         serving: impl FnOnce(Arc<Connections>, StopSignal) -> NewService,

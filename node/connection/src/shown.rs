@@ -1,4 +1,4 @@
-//! The certificates that the listeners of this node show to their clients at present, and how that goes.
+//! Tracks the certificates that this node's listeners currently serve, and failed handshakes.
 
 use super::tls::{HandshakeFailures, IssuedCertificate, ListenerTls, ReadAgain};
 use arc_swap::ArcSwap;

@@ -1,4 +1,4 @@
-//! TLS of a listener: the handshake, and the replacement of the certificate while the node runs.
+//! TLS for a listener: the handshake, and reloading the certificate while the node is running.
 
 use super::certificate::Certificate;
 use super::refusal::refuse;
@@ -188,7 +188,7 @@ impl TlsServer {
     async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         let (deadline, mut first) = (wait::Deadline::after(HANDSHAKE_WAIT_MAX), [0]);
         let client = stream.peer_addr().ok()?.ip();
-        // A balancer that checks the port sends nothing. That is no handshake.
+        // A load balancer's port check sends nothing, and doesn't count as a failed handshake.
         let peeked = wait::timeout_at(deadline, stream.peek(&mut first)).await;
         peeked.ok()?.ok().filter(|bytes| *bytes == 1)?;
         let error = match wait::timeout_at(deadline, self.handshake(stream, first[0])).await {
@@ -251,8 +251,8 @@ fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
 /// Looks for the next certificate.
 struct Renewal {
     read_again: ReadAgain,
-    /// The error of the previous look. The two files are replaced one after the other, so the next
-    /// look may find a valid pair.
+    /// The error from the previous check. The two files are replaced one at a time, so the next
+    /// check may find a valid pair.
     unusable: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Ids and times in JSON. Their own `Serialize` writes the form in which they are stored.
+//! Serializes IDs and timestamps as JSON strings. Their own `Serialize` produces the storage
+//! format.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

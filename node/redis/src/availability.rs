@@ -1,4 +1,4 @@
-//! Whether Redis clients should use this node, and how it sends them to another one.
+//! Decides whether Redis clients should use this node, and makes them fail over if not.
 
 use super::error::{CommandError, CommandResult};
 use curfew_model::domain::NodeTiming;
@@ -82,7 +82,7 @@ impl Availability {
         )
     }
 
-    /// Has each open connection end after its present command.
+    /// Closes every open connection after its current command.
     pub(crate) fn dismiss_clients(&self) {
         self.dismissals.send_replace(());
     }

@@ -1,4 +1,4 @@
-//! The state of one connection: its API key, its version of the protocol, and its transaction.
+//! The state of one connection: its API key, protocol version, and transaction.
 
 use super::availability::Availability;
 use super::commands::call::{CommandCall, CommandReply, ConnectionFacts, TOGETHER_MAX};

@@ -1,4 +1,4 @@
-//! Serves one connection: reads its commands, runs them in order, and writes the answers.
+//! Serves one connection: reads its commands, runs them in order, and writes the replies.
 
 use super::availability::Availability;
 use super::client::{AnsweredCommand, ClientState};
@@ -34,13 +34,14 @@ const LOG_TARGET: &str = "curfew_api::redis::connection";
 const KEPT_BYTES: usize = 16 * 1024;
 /// Answers are sent when they have this many bytes, even if more commands have arrived.
 const SENT_TOGETHER_BYTES: usize = 64 * 1024;
-/// The same after this many milliseconds. A client that hears nothing would send all commands again.
+/// Replies are also flushed after this many milliseconds, because a client that receives nothing
+/// would resend all of its commands.
 const SENT_TOGETHER_MS: u64 = 20;
 
 /// How much is read at once to get to the end of what has waited, bytes.
 const DRAINED_MAX_BYTES: usize = 1024 * 1024;
 
-/// Why a connection cannot go on.
+/// Why a connection must be closed.
 enum ConnectionEnd {
     Protocol(ProtocolError),
     /// A write may or may not have been done. Every error would tell the client that it was not.
@@ -174,8 +175,8 @@ impl RedisService {
             if client.is_known() && in_request.is_none() {
                 in_request = InRequest::begin();
             }
-            // A command waits in `together` if more have arrived, until one comes that cannot run beside
-            // it.
+            // If more commands have arrived, a command waits in `together` until one arrives that
+            // cannot run concurrently with it.
             let node = self.node.get();
             let next = requests.next(&client.limits());
             let words = next.as_ref().ok().copied().flatten();

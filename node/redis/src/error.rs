@@ -1,4 +1,4 @@
-//! The errors that a client gets.
+//! The errors returned to Redis clients.
 
 use super::request::TooLarge;
 use curfew_model::domain::{RefusalKind, SecretHash};
@@ -6,8 +6,8 @@ use curfew_service::error::{Kind, Problem, RefusedBy};
 use std::borrow::Cow;
 use std::fmt;
 
-/// The answer to a command that failed: a code in capital letters, then what is wrong and what to
-/// do. Clients look at the code.
+/// The reply to a failed command: an uppercase code, followed by the problem and the fix. Clients
+/// branch on the code.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CommandError {
     text: Cow<'static, str>,

@@ -1,5 +1,5 @@
-//! The figures of `INFO` about the commands of this process. Each thread counts for itself, so that no
-//! two threads write the same memory.
+//! This process's command statistics for `INFO`. Each thread has its own counters, so that no two
+//! threads write to the same memory.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -84,7 +84,7 @@ pub(crate) fn by_command() -> String {
     let mut text = String::new();
     for (name, (calls, us, failed)) in commands {
         let (name, each) = (name.to_ascii_lowercase(), us / calls.max(1));
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(
             text,
             "cmdstat_{name}:calls={calls},usec={us},usec_per_call={each}.00,rejected_calls=0,failed_calls={failed}\r\n"

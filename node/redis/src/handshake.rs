@@ -1,5 +1,4 @@
-//! The commands about a connection itself: who the client is, and which version of the protocol it
-//! speaks.
+//! Connection commands, which identify the client and negotiate the protocol version.
 
 use super::client::{ClientState, shown};
 use super::commands::call::{CommandReply, is_option};

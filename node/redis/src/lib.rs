@@ -1,8 +1,9 @@
-//! The `redis` listener: the part of the Redis protocol that web frameworks use for their sessions.
+//! The Redis-compatible endpoint (the `redis` listener), which implements the subset of the Redis
+//! protocol that web frameworks use for sessions.
 //!
-//! An application that keeps its sessions in Redis gets another address, and goes on. The commands
-//! are translated to calls of the [`service`](curfew_service), which knows what a session is. The answers are
-//! exactly those of Redis, because clients compare them.
+//! An application that stores its sessions in Redis only needs to point to a different address.
+//! Commands are translated into calls to the [`service`](curfew_service), which implements the
+//! session logic. Replies match those of Redis exactly, because clients compare them.
 
 #![forbid(unsafe_code)]
 

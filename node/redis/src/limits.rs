@@ -1,4 +1,4 @@
-//! How large a request may be.
+//! Request size limits.
 
 use curfew_service::node::Service;
 
@@ -13,8 +13,8 @@ pub(crate) struct RequestLimits {
     pub(crate) words_max: usize,
 }
 
-/// What a request may have beside one value: the keys of all sessions, when an application counts or
-/// deletes them.
+/// The space allowed in a request in addition to one value. It must fit the keys of all sessions
+/// when an application counts or deletes them.
 const KEYS_MAX_BYTES: usize = 8 * 1024 * 1024;
 
 impl RequestLimits {

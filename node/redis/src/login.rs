@@ -1,4 +1,4 @@
-//! The API key of a connection, which is its password.
+//! Authenticates a connection, whose password is an API key.
 
 use super::error::{CommandError, CommandResult};
 use super::limits::{RequestLimits, value_max_bytes};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The codes of errors that have a label of their own. The others count as `ERR`.
+/// The error codes that have a dedicated label. All others are counted as `ERR`.
 const CODES: [&str; 8] = [
     "EXECABORT",
     "LOADING",

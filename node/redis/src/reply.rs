@@ -1,4 +1,5 @@
-//! Writes answers in both versions of the protocol. They differ in maps, events and "nothing".
+//! Writes replies in both protocol versions, which differ in how they encode maps, events, and
+//! nulls.
 
 use super::error::{CommandError, CommandResult};
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -31,12 +32,12 @@ impl ProtocolVersion {
     }
 }
 
-/// The answer to a command.
+/// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
     /// A short text, such as `OK`.
     Status(&'static str),
-    /// The same with a text that varies.
+    /// A status line with dynamic content.
     Line(String),
     Integer(i64),
     Bytes(Bytes),
@@ -55,7 +56,7 @@ pub(crate) enum Reply {
 impl Reply {
     pub(crate) const OK: Self = Self::Status("OK");
 
-    /// A text that is no status.
+    /// A bulk string, as opposed to a status line.
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bytes(Bytes::from(text.into()))
     }

@@ -1,7 +1,8 @@
-//! Reads requests: arrays of bulk strings, and lines that a person types.
+//! Parses requests: arrays of bulk strings, and inline commands that a person types.
 //!
-//! The words stay in the buffer of the connection. A request that exceeds a limit is refused at the
-//! header that shows it. Its rest is skipped as it arrives, so the connection can go on.
+//! The arguments stay in the connection's buffer. A request that exceeds a limit is rejected as
+//! soon as a header reveals its size. The remainder is skipped as it arrives, so the connection
+//! stays usable.
 
 use super::limits::RequestLimits;
 use bytes::{Buf as _, BytesMut};
@@ -15,7 +16,7 @@ const READ_BYTES: usize = 4 * 1024;
 const READ_MAX_BYTES: usize = 64 * 1024;
 /// How much memory an idle connection keeps, bytes.
 const KEPT_BYTES: usize = 16 * 1024;
-/// The longest line with a length, such as `$1048576`, bytes.
+/// The maximum size of a length header, such as `$1048576`.
 const LENGTH_LINE_MAX_BYTES: usize = 32;
 /// A longer word is not even skipped, bytes. Redis has the same limit.
 const SKIPPED_MAX_BYTES: usize = 512 * 1024 * 1024;
@@ -64,7 +65,7 @@ pub(crate) enum ProtocolError {
     Http,
     /// The client began a TLS handshake.
     Tls,
-    /// A length is missing or is no number.
+    /// A length is missing or is not a number.
     Length,
     /// A bulk string lacks its dollar sign or its end.
     BulkString,
@@ -189,7 +190,7 @@ impl RequestReader {
                     let Some((words, end)) = self.length_at(0)? else {
                         return Ok(false);
                     };
-                    // An array without words is no request.
+                    // An empty array is not a request.
                     self.missing = words.unwrap_or(0);
                     if self.missing == 0 {
                         self.buffer.advance(end);

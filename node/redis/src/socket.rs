@@ -96,8 +96,8 @@ impl<S: RespService> RespServer<S> {
     }
 
     async fn serve(&self, stream: TcpStream, stopping: &StopSignal) {
-        // Nagle's algorithm would hold back an answer until the client's kernel has acknowledged the
-        // previous one.
+        // Nagle's algorithm would delay a reply until the client's kernel acknowledged the previous
+        // one.
         let _ = stream.set_nodelay(true);
         let accepted = AcceptedClient {
             id: self.last_id.fetch_add(1, Ordering::Relaxed) + 1,

@@ -1,7 +1,7 @@
-//! Commands that arrived together and run at the same time.
+//! Runs pipelined commands concurrently.
 //!
-//! Many clients send the commands of all their users over one connection. One after the other, each
-//! would wait for the log entries of those before it.
+//! Many clients send the commands of all their users over one connection. If the commands ran
+//! sequentially, each would wait for the log entries of those before it.
 
 use super::commands::table::RedisCommand;
 use super::request::{KeptWords, Words};
@@ -48,7 +48,8 @@ impl Together {
     }
 }
 
-/// Whether it only gives a session a lifetime above zero. Its answer then does not depend on equal ones.
+/// Whether the command only sets a positive TTL on a session. If so, its reply does not depend on
+/// other such commands.
 fn is_renewal(command: &RedisCommand, words: Words<'_>) -> bool {
     matches!(command.name, "EXPIRE" | "PEXPIRE")
         && words.len() == 3

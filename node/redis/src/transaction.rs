@@ -1,7 +1,7 @@
 //! The commands between `MULTI` and `EXEC`.
 //!
-//! They run one after the other, and commands of other clients may run between them. After `WATCH`,
-//! they take effect together, or not at all.
+//! They run sequentially, and other clients' commands may be interleaved with them. After `WATCH`,
+//! they are applied atomically.
 
 use super::commands::call::{CommandCall, CommandReply, ConnectionFacts};
 use super::commands::lifetime::TimeUnit;
@@ -13,7 +13,7 @@ use super::request::{KeptWords, Words};
 use curfew_model::domain::Moment;
 use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
 
-/// How much memory the commands of a transaction may take beside one value, bytes.
+/// How much memory a transaction's commands may use in addition to one value.
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// The most commands of a transaction.
 const QUEUE_MAX: usize = 10_000;
@@ -100,7 +100,7 @@ impl QueuedTransaction {
                 }
                 reply => reply.unwrap_or_else(Reply::Error),
             });
-            // The answer to the second command. If the first one failed, there is no key.
+            // The reply to the second command. If the first one failed, the key does not exist.
             replies.extend(lifetime.map(|_| Reply::from(is_done)));
             rest = &others[usize::from(lifetime.is_some())..];
             // Commands that need no log entry must not keep the thread from other connections.

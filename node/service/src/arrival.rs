@@ -1,7 +1,7 @@
-//! From when on the age of a write counts.
+//! Tracks when a write arrived, which determines its age.
 //!
-//! A client that gets no answer gives up, and sends a newer write to another node. So a node that was
-//! stalled must not run what has waited in its sockets.
+//! A client that receives no response gives up and sends a newer write to another node. A node that
+//! was stalled must therefore not execute the requests that were waiting in its sockets.
 
 use curfew_platform::clock::BootTime;
 use curfew_state::PUT_AGE_MAX_MS;

@@ -1,5 +1,5 @@
-//! What the audit log gets: calls of admins, revocations, and calls that were refused for their API
-//! key or scope.
+//! Records calls for the audit log: admin calls, revocations, and calls that were rejected because
+//! of their API key or scope.
 
 use super::caller::Caller;
 use super::node::Service;
@@ -114,7 +114,7 @@ impl Service {
     }
 }
 
-/// A text from the caller, unless it is a credential.
+/// Returns a caller-supplied string, or a placeholder if it contains a credential.
 pub fn open(text: &str) -> String {
     if holds_credential(text) {
         "(a credential)".to_owned()

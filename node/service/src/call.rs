@@ -1,4 +1,4 @@
-//! One call of the service. The other files of this module add its operations.
+//! The context of one service call. Other modules in this crate implement its operations.
 
 use super::arrival::Arrival;
 use super::audit::AuditNote;

@@ -1,4 +1,4 @@
-//! Who calls, and on which sessions the caller may act.
+//! The caller's identity, and the sessions that the caller may act on.
 
 use super::scope::{ApiScope, ApiScopes};
 use crate::error::Problem;

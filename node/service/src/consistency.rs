@@ -1,5 +1,5 @@
-//! How recent the state of this node must be before a call is answered from it. A `local` read needs a
-//! valid lease (G3), a `strict` one a barrier (G2).
+//! Read consistency: how up to date this node's state must be to serve a call. A `local` read
+//! requires a valid lease (G3), and a `strict` read requires a barrier (G2).
 
 use super::call::ServiceCall;
 use crate::error::Problem;
@@ -21,8 +21,8 @@ pub enum ReadConsistency {
     Local,
     /// Linearizable: includes every revocation that was acknowledged before the request (G2).
     Strict,
-    /// Strict if a majority answers soon, else local. For requests of people and their tools, which
-    /// are rare and often follow a write through another node.
+    /// Strict if a quorum responds quickly, otherwise local. Used for requests from people and
+    /// their tools, which are rare and often follow a write through another node.
     PreferStrict,
 }
 

@@ -1,4 +1,4 @@
-//! The sessions of the console. Each stands for the API key with which an operator has signed in.
+//! Console sessions. Each one represents the API key with which an operator signed in.
 
 use super::call::ServiceCall;
 use super::caller::Caller;
@@ -107,10 +107,10 @@ impl ServiceCall<'_> {
             .await
     }
 
-    /// Ends the session of the console that calls.
+    /// Revokes the caller's console session.
     ///
     /// # Errors
-    /// When the caller is no console, or as [`Self::open_console`].
+    /// If the caller is not a console session, or the same as [`Self::open_console`].
     pub async fn close_console(self) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::AdminRead)?;
         let detail = "this request has no console cookie, so there is no session to sign out of";

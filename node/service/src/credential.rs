@@ -1,5 +1,5 @@
-//! The credentials of a session, and the one check whether they are valid: the session is active,
-//! an expired JWT may be exchanged, and the factors are enough.
+//! Session credentials, and the single place that validates them: the session must be active, an
+//! expired JWT must still be exchangeable, and the factors must be sufficient.
 
 use super::call::ServiceCall;
 use super::caller::Access;

@@ -1,4 +1,4 @@
-//! Finds and lists sessions. For a caller, a session that it may not act on does not exist.
+//! Finds and lists sessions. A session that the caller may not act on is treated as nonexistent.
 
 use super::call::ServiceCall;
 use super::caller::{Access, Who};
@@ -165,10 +165,10 @@ impl ServiceCall<'_> {
         users.map(Some).ok_or_else(gone)
     }
 
-    /// The session of the user who calls, by this state.
+    /// Looks up the calling user's session in this state.
     ///
     /// # Errors
-    /// When it has ended since the call was admitted, or the caller is no user.
+    /// If the session has ended since the call was admitted, or the caller is not a user.
     pub fn calling_session(self, state: &State, now: Moment) -> Result<Arc<Session>, Problem> {
         match (&self.caller.who, &self.caller.token) {
             (Who::User(..), Some(token)) => super::identify::user_session(state, token, now),

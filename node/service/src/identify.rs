@@ -1,7 +1,8 @@
-//! Finds the caller by an API key or a session token, and checks later that these still hold.
+//! Identifies the caller by API key or session token, and later checks that the credential is still
+//! valid.
 //!
-//! API keys are stored and compared by their hash. Another node may have created a key or a session a
-//! moment ago, so an unknown one is refused only after a barrier (G10).
+//! API keys are stored and compared as hashes. Another node may have just created a key or session,
+//! so an unknown one is rejected only after a barrier (G10).
 
 use super::call::ServiceCall;
 use super::caller::{Caller, Who};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// The longest accepted API key, bytes.
 pub const API_KEY_MAX_BYTES: usize = 512;
 
-/// Whether a text can be an API key.
+/// Whether a string has the form of an API key.
 pub fn is_api_key(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= API_KEY_MAX_BYTES

@@ -25,7 +25,7 @@ pub fn keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
     })
 }
 
-/// Why this node has no signing keys, as a text for the operator.
+/// Explains to the operator why this node has no signing keys.
 pub fn why_without_keys(service: &Service) -> &'static str {
     if service.cluster.view().read().cluster().is_some() {
         "this node lacks the cluster secret that encrypts the signing keys: add that secret to the node and restart it"

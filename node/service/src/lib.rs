@@ -1,15 +1,16 @@
-//! The session service: read, list, start, store, change, end. Every way in calls it, and only
-//! translates: HTTP, `redis`, forward-auth, OAuth, devices, the console and the import.
+//! The session service, which reads, lists, creates, stores, updates, and revokes sessions. Every
+//! entry point is a thin translation layer over it: HTTP, `redis`, forward-auth, OAuth, devices,
+//! the console, and the import.
 //!
-//! Each rule that holds for all of them is here once:
+//! The rules that apply to all entry points are implemented here once:
 //!
 //! - who may act on a session: [`caller`]
-//! - how recent the state must be: [`consistency`]
-//! - how long a write may take, and whether it is done, not done or unknown: [`write`](mod@write)
-//! - what the audit log gets: [`audit`]
+//! - how up to date the state must be: [`consistency`]
+//! - how long a write may take, and whether it was applied: [`write`](mod@write)
+//! - what the audit log records: [`audit`]
 //!
-//! What must be atomic is decided in `apply`. This crate uses no type of HTTP or of the Redis
-//! protocol.
+//! Anything that must be atomic is decided in `apply`. This crate uses no HTTP or Redis protocol
+//! types.
 
 #![forbid(unsafe_code)]
 #![expect(

@@ -1,4 +1,4 @@
-//! The parts of a node that the service uses.
+//! The node components that the service depends on.
 
 use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;

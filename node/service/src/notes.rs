@@ -1,4 +1,4 @@
-//! What a node notes about confirmations: verifiers that accept while stale, and receipts.
+//! Records the information that confirmed revocations need: unbounded verifiers and receipts.
 
 use crate::error::{Problem, problems};
 use crate::write::propose_as_node;

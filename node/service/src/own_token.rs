@@ -1,4 +1,4 @@
-//! Session tokens that an application has chosen, such as the session ids of a web framework.
+//! Application-supplied session tokens, such as a web framework's session IDs.
 
 use crate::json::is_jwt;
 use curfew_crypto::tokens::{API_KEY_PREFIX, hash_of_presented};
@@ -12,10 +12,10 @@ pub const OWN_TOKEN_CHARS_MAX: usize = 256;
 /// Other credentials and ids begin like this. An application that sends one has mistaken a value.
 const RESERVED: [&str; 3] = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, SESSION_ID_PREFIX];
 
-/// The error for a text that is no session token at all.
+/// The error for a string that is not a well-formed session token.
 pub const MALFORMED_TOKEN: &str = "the session token is malformed; it must be cft_ followed by 43 base64url characters, or the 20 to 256 visible characters that your application has chosen";
 
-/// Why a text cannot be the token of an application. Contains nothing of the text.
+/// Why a string is not a valid application-supplied token. The error never quotes the string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidOwnToken {
     #[error(

@@ -1,4 +1,4 @@
-//! The public keys of providers: where they are published, and what a node knows of them.
+//! Locates, fetches, and caches the public keys of identity providers.
 
 use crate::outbound::{CallError, Outbound};
 use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};

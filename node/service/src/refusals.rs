@@ -1,5 +1,5 @@
-//! Counts what this node refuses each application. Many applications hide such an error, so the operator
-//! must see it here.
+//! Counts the commands that this node rejects, per application. Many applications hide these
+//! errors, so the operator needs to see them here.
 
 use curfew_consensus::raft::Cluster;
 use curfew_model::domain::{LogIndex, RefusalKind, RefusedCommands};

@@ -1,8 +1,9 @@
-//! Walks all that the cluster secret encrypts: counts the values, and encrypts them under the first
-//! secret. A running node and a restore both do it here.
+//! Iterates over all values encrypted with a cluster secret, to count them or to re-encrypt them
+//! with the first secret. Both running nodes and restores use this module.
 //!
-//! `read` returns the slice from a place on. The state may change between two slices. A value moves
-//! only to a place after all others, so a walk that reaches the end has missed none.
+//! `read` returns the slice that starts at a given position. The state may change between slices,
+//! but a value can only move to a position after all others, so a pass that reaches the end has not
+//! missed any.
 
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::command::{Reseal, Resealed};

@@ -1,5 +1,6 @@
-//! Proposes writes. A write is done, certainly not done, or unknown (G7): [`AppliedWrite`], any
-//! [`Problem`], or one of the kind [`Kind::OutcomeUnknown`].
+//! Proposes writes. A write has one of three results (G7): applied ([`AppliedWrite`]), unknown (a
+//! [`Problem`] of kind [`Kind::OutcomeUnknown`]), or definitely not applied (any other
+//! [`Problem`]).
 
 use super::call::ServiceCall;
 use super::find::FoundSession;
@@ -218,8 +219,8 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error of a call with several writes, of which only some are done. It must not say that nothing
-/// was done.
+/// The error for a call with several writes, only some of which were applied. It must not state
+/// that no changes were made.
 pub(crate) fn in_part(what: &str, problem: &Problem) -> Problem {
     let cause = problems::cause_in(problem);
     Problem::new(

@@ -1,7 +1,7 @@
-//! API keys whose verifiers have declared that they accept while stale (G4).
+//! Tracks the API keys whose verifiers have declared that they accept JWTs while stale (G4).
 //!
-//! They are recorded before the first such stream of a key opens. So every node knows them, even if
-//! the node that serves the verifier fails.
+//! A key is recorded before its first such stream opens, so every node knows about it even if the
+//! node that serves the verifier fails.
 
 use super::apply::Entry;
 use super::table::Record;

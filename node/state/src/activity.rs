@@ -1,8 +1,9 @@
-//! The logins and logouts of the last hour. They are counted while entries are applied, by the time
-//! of each entry. So all nodes have the same figures, and a replayed entry counts where it belongs.
+//! Counts the logins and logouts of the last hour. Entries are counted as they are applied, by
+//! their own timestamps, so all nodes have the same counts and a replayed entry falls in the
+//! correct interval.
 //!
-//! The figures are no rows: a state that is loaded from the disk or from a snapshot begins without
-//! them. Sessions of the console never count.
+//! The counts are not stored as rows, so a state loaded from disk or from a snapshot starts without
+//! them. Console sessions are never counted.
 
 use super::State;
 use super::rows::{Cutoff, Reach};

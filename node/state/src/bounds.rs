@@ -1,15 +1,15 @@
-//! The limits of the state and of a single entry, each with what happens at the limit. Also counts
-//! how many bytes the stored sessions have, and says whether there is room for more.
+//! The limits on the state and on a single entry, each documented with what happens at the limit.
+//! Also tracks the total size of the sessions and whether there is capacity for more.
 
 use super::State;
 use curfew_model::command::COMMAND_ID_LIFE_MS;
 use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
 use std::collections::BTreeMap;
 
-/// The most factors of one session. A further factor replaces the earliest factor of the same
-/// method. If no factor can be replaced, the new one is refused with `Refusal::AboveCap`.
+/// The maximum number of factors per session. At the limit, a new factor replaces the oldest one
+/// with the same method. If there is none, the new factor is rejected with `Refusal::AboveCap`.
 pub const FACTORS_MAX: usize = 16;
-/// The most last-seen times in one entry. Further ones are ignored; no node sends more.
+/// The maximum number of last-seen times per entry. Any more are ignored, but no node sends more.
 pub(crate) const TOUCHES_MAX: usize = 10_000;
 /// The most sessions that one start may evict. Later starts evict the rest.
 pub const EVICTIONS_MAX: usize = 100;
@@ -25,12 +25,12 @@ pub(crate) const REVOCATIONS_MAX: usize = 2_000_000;
 /// The most retired node ids. At this number, retiring another one is refused with
 /// `Refusal::Overloaded`.
 pub(crate) const RETIRED_NODES_MAX: usize = 10_000;
-/// The most keyed writes that are remembered. At this number, a new keyed write replaces the oldest
-/// ones, even before their retention ends. Writes that are younger than [`KEYED_LIFE_MIN_MS`] are
-/// never replaced. If all are younger, keyed writes are refused; other writes go on.
+/// The maximum number of remembered idempotent writes. At the limit, a new one evicts the oldest,
+/// even within their retention period. Writes newer than [`KEYED_LIFE_MIN_MS`] are never evicted.
+/// If all are newer than that, idempotent writes are rejected, but other writes continue.
 pub(crate) const KEYED_MAX: usize = if cfg!(test) { 20 } else { 2_000_000 };
-/// How long every keyed write is remembered at least, milliseconds. Callers may rely on this,
-/// whatever the policy says and however many writes there are.
+/// The minimum time for which every idempotent write is remembered. Callers can rely on this
+/// regardless of the policy and the number of writes.
 pub const KEYED_LIFE_MIN_MS: u64 = 600_000;
 /// How much older than the moment of its commit the time of an entry is assumed to be, milliseconds.
 pub const STAMP_AGE_MAX_MS: u64 = 15_000;
@@ -46,7 +46,7 @@ pub(crate) const APPLICATIONS_MAX: usize = 1_000;
 pub(crate) const PROVIDERS_MAX: usize = 1_000;
 /// How long a logout at a provider counts for logins that come after it, milliseconds.
 pub(crate) const PROVIDER_LOGOUT_LIFE_MS: u64 = ID_TOKEN_AGE_MAX_MS + 2 * PROVIDER_LEEWAY_MS;
-/// The most such logouts. A further one replaces the oldest.
+/// The maximum number of retained provider logouts. At the limit, a new one replaces the oldest.
 pub(crate) const PROVIDER_LOGOUTS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// The most webhooks.
 pub(crate) const WEBHOOKS_MAX: usize = 16;
@@ -54,8 +54,8 @@ pub(crate) const WEBHOOKS_MAX: usize = 16;
 pub(crate) const WEBHOOK_OVERLAP_MS: u64 = 24 * 3_600_000;
 /// How long a message waits for its receiver, milliseconds: a long weekend, and a day for the repair.
 pub(crate) const OUTBOX_LIFE_MS: u64 = 4 * 24 * 3_600_000;
-/// The most revoked sessions and users in the outbox. Further ones replace the oldest, so that a dead
-/// receiver blocks no revocation.
+/// The maximum number of revoked sessions and users in the outbox. At the limit, new ones replace
+/// the oldest, so that an unresponsive receiver never blocks a revocation.
 pub(crate) const OUTBOX_SIZE_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// For how long after its last run an import is open, milliseconds.
 pub const IMPORT_OPEN_MS: u64 = 7 * 24 * 3_600_000;
@@ -66,14 +66,14 @@ pub(crate) const ENDED_PER_KEY_MAX: usize = 8;
 /// The oldest write under a key that is still done, milliseconds. The caller gives up after two
 /// seconds, and its next write must not be overtaken by this one.
 pub const PUT_AGE_MAX_MS: u64 = 1_500;
-/// How many of the last writes of the data beside a session are remembered.
+/// How many of the most recent writes to a session's data are remembered.
 pub(crate) const DATA_WRITES_REMEMBERED: usize = 4;
-/// How many sessions of visitors one write deletes to get below the limit of the data.
+/// How many anonymous sessions one write may evict to stay within the data limit.
 pub(crate) const VISITORS_DROPPED_PER_ENTRY: usize = 64;
 /// How many it may delete if it needs their bytes itself. That many admit it, whatever they free.
 pub(crate) const VISITORS_DROPPED_PER_WRITE_MAX: usize = 1_000;
-/// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
-/// is reached.
+/// How many anonymous sessions a new one may evict. This is more than one so that the total
+/// converges on a lowered limit.
 pub(crate) const VISITORS_DROPPED_PER_VISITOR: usize = 2;
 /// The most keys that sign, will sign or still verify. At this number, a rotation is refused with
 /// `Refusal::Overloaded` until a key has retired. A withdrawal needs no room, because it ends a
@@ -82,7 +82,7 @@ pub(crate) const KEYS_IN_USE_MAX: usize = 64;
 /// How many ended keys are kept, so that a JWT under one of them is refused with the right cause.
 /// The oldest are deleted first.
 pub const KEYS_ENDED_MAX: usize = 32;
-/// The most API keys. A further one is refused with `Refusal::Overloaded`.
+/// The maximum number of API keys. Any more are rejected with `Refusal::Overloaded`.
 pub(crate) const API_KEYS_MAX: usize = 10_000;
 /// The longest time for which the previous secret of an API key stays valid after a rotation,
 /// milliseconds. More is refused with `Refusal::AboveCap`.
@@ -90,17 +90,18 @@ pub const API_KEY_OVERLAP_MAX_MS: u64 = 30 * 24 * 3_600_000;
 /// A use of an API key is recorded only if it is at least this much later than the last recorded
 /// one, milliseconds.
 pub const API_KEY_NOTE_INTERVAL_MS: u64 = 60_000;
-/// The most uses of API keys in one entry. Further ones are ignored.
+/// The maximum number of API key uses per entry. Any more are ignored.
 pub const API_KEYS_NOTED_MAX: usize = API_KEYS_MAX;
 /// How long an expired API key is still listed, milliseconds.
 pub const EXPIRED_API_KEY_LIFE_MS: u64 = 30 * 24 * 3_600_000;
 
 /// How many earlier issuers are remembered. JWTs of an even earlier issuer are refused.
 pub(crate) const EARLIER_ISSUERS_MAX: usize = 8;
-/// The most active sessions in which one user acts as another. A wide revocation looks at all of
-/// them. At this number, a further one is refused with `Refusal::Overloaded`.
+/// The maximum number of active impersonation sessions, all of which a bulk revocation must check.
+/// Any more are rejected with `Refusal::Overloaded`.
 pub(crate) const ACTING_SESSIONS_MAX: usize = if cfg!(test) { 8 } else { 1_000 };
-/// The most invitations, open or closed. A further one is refused with `Refusal::Overloaded`.
+/// The maximum number of invitations, open or closed. Any more are rejected with
+/// `Refusal::Overloaded`.
 pub(crate) const INVITATIONS_MAX: usize = 256;
 /// The longest time for which an invitation may be open, milliseconds. More is refused with
 /// `Refusal::AboveCap`.
@@ -123,11 +124,11 @@ pub const AUDIT_ENTRIES_MAX: u64 = 1_000_000;
 /// How many entries of the audit log are kept if no policy has changed the number. The oldest are
 /// deleted first.
 pub(crate) const AUDIT_ENTRIES_DEFAULT: u64 = 100_000;
-/// The most calls that one command appends to the audit log. Further ones are ignored; no node
-/// sends more.
+/// The maximum number of calls that one command appends to the audit log. Any more are ignored, but
+/// no node sends more.
 pub const AUDIT_BATCH_MAX: usize = 500;
 
-/// The most receipts of calls on one listener. A further one replaces the oldest.
+/// The maximum number of receipts per listener. At the limit, a new one replaces the oldest.
 pub(crate) const RECEIPTS_PER_LISTENER_MAX: usize = if cfg!(test) { 4 } else { 1_000 };
 /// The most bytes of a receipt. A larger one is refused with `Refusal::AboveCap`. A usual receipt
 /// has less than 1,000.
@@ -146,7 +147,7 @@ pub(crate) const APPLICATION_SHARE_PERCENT: u64 = 75;
 /// How many expired outcomes are deleted with each entry. An entry adds fewer than this, so they
 /// cannot pile up.
 pub(crate) const FORGOTTEN_PER_ENTRY: usize = 4;
-/// How many expired keyed writes are deleted with each entry. An entry adds fewer than this.
+/// How many expired idempotent writes each entry deletes. An entry adds fewer than this.
 pub(crate) const KEYED_FORGOTTEN_PER_ENTRY: usize = 4;
 /// How many tombstones a start may delete to make room for its session.
 pub(crate) const TOMBSTONES_DROPPED_PER_START: usize = 2;

@@ -1,6 +1,6 @@
-//! An ordered map that can be copied quickly, so that a snapshot does not stop the log. It keeps
-//! its entries in chunks. A copy shares them, and the first change of a shared chunk copies that
-//! chunk only.
+//! A copy-on-write ordered map, so that taking a snapshot does not stall the log. Entries are
+//! stored in chunks that copies share, and the first write to a shared chunk copies only that
+//! chunk.
 
 use super::table::RowKey;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
-//! The latest stored sessions that end before their time, although no revocation names them: the
-//! application has shortened a lifetime, has deleted a session without a user, or has replaced a login
-//! with a value that Curfew cannot read. A restore must not give them the lifetime that they have in a
-//! backup.
+//! Tracks the most recent stored sessions that ended early without a revocation. This happens when
+//! the application shortens a lifetime, deletes an anonymous session, or overwrites a login with a
+//! value that Curfew cannot read. A restore must not give these sessions the lifetime recorded in
+//! the backup.
 //!
-//! Some clients shorten a lifetime with each save. A row for each would fill the parts beside the
-//! backups, so such a session gets one row, when it expires.
+//! Some clients shorten the lifetime on every save. Writing a row each time would flood the
+//! revocation log files, so such a session gets a single row when it expires.
 
 use super::State;
 use super::table::Record;
@@ -14,7 +14,7 @@ use curfew_model::domain::{Cause, Ending, LogIndex, Moment, Session, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most early ends that are kept. A further one replaces the oldest.
+/// The maximum number of retained early ends. At the limit, a new one replaces the oldest.
 pub(crate) const EARLY_ENDS_MAX: usize = if cfg!(test) { 8 } else { 100_000 };
 /// Clients round a lifetime to seconds, so a fixed end moves by less than this, milliseconds.
 const ROUNDING_MS: u64 = 2_000;
@@ -60,8 +60,8 @@ impl State {
         Some(ends)
     }
 
-    /// Drops the session of a visitor that is deleted or replaced. It may be a login whose user
-    /// Curfew does not see.
+    /// Drops an anonymous session that was deleted or replaced. It may actually be a login whose
+    /// user Curfew cannot identify.
     pub(crate) fn remove_visitor(&mut self, entry: Entry, session: &Session) {
         if session.own_key.is_some() {
             self.note_early_end(session.id, entry.at);

@@ -1,5 +1,5 @@
-//! What holds for the whole state after every entry. The rules for one row are asserted where the row
-//! is written.
+//! Invariants that hold for the entire state after every entry. Invariants of a single row are
+//! asserted where the row is written.
 
 use super::State;
 use super::load::Loader;

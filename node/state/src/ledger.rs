@@ -1,5 +1,5 @@
-//! Every change of a row passes through the ledger. So the digest, the rows to be stored and the
-//! events always match the state in memory.
+//! Every row change passes through the ledger, so the digest, the rows to persist, and the events
+//! always match the in-memory state.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use curfew_model::command::Event;

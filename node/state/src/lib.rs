@@ -1,8 +1,8 @@
-//! The replicated state: the result of applying the log, as every node holds it in memory.
+//! The replicated state, which every node builds in memory by applying the log.
 //!
-//! [`State::apply`] applies one entry and returns the changed rows and the events; the caller acts
-//! on them. This crate uses no clock, disk, network, random numbers or log output. So two nodes
-//! that have applied the same index hold the same rows, and their digests are equal (G9).
+//! [`State::apply`] applies one entry and returns the changed rows and events for the caller to act
+//! on. This crate does not use clocks, disks, the network, randomness, or logging. Two nodes that
+//! have applied the same index therefore hold the same rows and have equal digests (G9).
 
 #![forbid(unsafe_code)]
 

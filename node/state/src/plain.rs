@@ -1,4 +1,4 @@
-//! Plain values: their rows, their indexes, and the queries about them.
+//! The rows, indexes, and queries for non-session keys.
 
 use crate::State;
 use crate::rows::StateTables;
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// About how much memory a value takes beside its key and its content. It counts for the quota, so it
-/// must not change (G9).
+/// The approximate memory overhead of a value, in addition to its key and content. It counts toward
+/// the quota, so it must not change (G9).
 const OVERHEAD_BYTES: u64 = 400;
 /// How many values one page or one count visits at most, because writers wait meanwhile.
 const VISITED_MAX: usize = 2_000;
@@ -18,7 +18,7 @@ const VISITED_MAX: usize = 2_000;
 // Key space 36: plain values. Key: a number that no other value has ever had. Rewritten by each
 // change, removed by a deletion and after the expiry.
 
-/// A value under a key that is no session.
+/// The value of a non-session key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlainValue {
     pub(crate) id: u64,

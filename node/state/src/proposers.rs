@@ -1,7 +1,9 @@
-//! Decides each write at most once, however many of its attempts reach the log (G7).
+//! Ensures that each write is decided at most once, no matter how many of its attempts reach the
+//! log (G7).
 //!
-//! Each process numbers its writes, and one row says which of its numbers are closed. The row has no
-//! outcomes: the process applies the log itself, and so sees the outcome of the first attempt.
+//! Each process numbers its writes, and one row records which of its numbers are closed. The row
+//! does not store outcomes, because the process applies the log itself and so sees the outcome of
+//! the first attempt.
 
 use super::State;
 use super::table::Record;
@@ -10,11 +12,12 @@ use curfew_model::domain::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The most processes that are remembered. A further one replaces the one that was silent for the longest
-/// time. The attempts of that one are refused for their age, unless so many nodes start within 30 s.
+/// The maximum number of remembered processes. At the limit, a new one replaces the least recently
+/// active. That process's attempts are then rejected as too old, unless this many nodes start
+/// within 30 s.
 pub(crate) const PROPOSERS_MAX: usize = 1_024;
-/// The most gaps among the closed numbers of a process. A further one closes the oldest, and the process
-/// gives those writes new numbers.
+/// The maximum number of gaps in a process's closed numbers. At the limit, a new gap closes the
+/// oldest, and the process assigns new numbers to the affected writes.
 pub(crate) const GAPS_MAX: usize = 64;
 
 // Key space 35: the processes that propose writes. Key: the id of the process.

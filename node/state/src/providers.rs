@@ -1,4 +1,4 @@
-//! The rows of login providers, with their indexes and queries.
+//! The rows, indexes, and queries for identity providers.
 
 use super::State;
 use super::bounds::PROVIDER_LOGOUT_LIFE_MS;
@@ -289,7 +289,8 @@ impl State {
         self.tables.logouts.get(found)
     }
 
-    /// The oldest logout, if no login that it covers can still come. An import or a walk may find one.
+    /// The oldest logout, if no login that it covers can still appear. An import or a reindex could
+    /// discover such a login.
     pub(crate) fn old_logout(&self, now: Moment) -> Option<LogIndex> {
         let oldest = self.tables.logouts.first()?;
         let is_old = now.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS || oldest.at > now;

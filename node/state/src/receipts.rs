@@ -1,5 +1,5 @@
-//! The receipts of confirmed revocations. The newest ones stay. Calls on `admin` and on `api` have
-//! separate shares, so the logouts of applications never push out the receipt of an operator.
+//! Retains the most recent receipts of confirmed revocations. The `admin` and `api` listeners have
+//! separate quotas, so application logouts never evict an operator's receipt.
 
 use super::State;
 use super::bounds::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};

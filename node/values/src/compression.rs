@@ -1,5 +1,5 @@
-//! The kinds of compression that stores use. Each function returns `None` if the data is damaged,
-//! or if its content is too long. The scan records the second case.
+//! The compression formats that session stores use. Each function returns `None` if the data is
+//! damaged or too large when decompressed. The scan records the second case.
 
 use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
 use miniz_oxide::inflate::{self, TINFLStatus};

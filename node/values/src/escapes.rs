@@ -1,8 +1,8 @@
-//! The escapes in texts, such as `\n` and `\u00e4`.
+//! Decodes string escapes, such as `\n` and `\u00e4`.
 
 use crate::reader::Reader;
 
-/// Replaces the escapes of a JSON text. `None` if the result is no valid Unicode.
+/// Unescapes a JSON string. Returns `None` if the result is not valid Unicode.
 pub(crate) fn unescape_json(text: &str) -> Option<String> {
     let mut reader = Reader::new(text.as_bytes());
     let mut units = Vec::new();

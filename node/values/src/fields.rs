@@ -1,4 +1,4 @@
-//! The few fields of a session that can name its user or its writer.
+//! The few fields of a session that can identify its user or the framework that wrote it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,25 +10,27 @@ use crate::work;
 /// After this many fields, only those of the outermost group are kept.
 const FIELDS_MAX: usize = 1 << 18;
 
-/// A longer name does not matter. Some formats repeat a text of any length with two bytes.
+/// Longer names are ignored, because some formats can repeat a string of any length with a two-byte
+/// reference.
 pub(crate) const NAME_MAX_BYTES: usize = 255;
 
 /// What a field contains, as far as it matters here.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Value<'a> {
-    /// A text, or the digits of a whole number.
+    /// A string, or the digits of an integer.
     Text(&'a [u8]),
     /// A JSON text with escapes in it.
     EscapedJson(&'a str),
-    /// A text of pickle's protocol 0 that is more than plain ASCII.
+    /// A pickle protocol 0 string that is not plain ASCII.
     EscapedPickle(&'a [u8]),
-    /// A text of Java that is not also UTF-8.
+    /// A Java string that is not also valid UTF-8.
     JavaText(&'a [u8]),
     /// The lower half of a UUID, and then the higher one.
     JavaUuid(&'a [u8; 16]),
-    /// Bytes of Python. They are no text, but can be serialized data.
+    /// Python bytes. They are not a string, but may be serialized data.
     Bytes(&'a [u8]),
-    /// An attribute of Spring Session: a Java stream or JSON, also if it is only a text or a number.
+    /// A Spring Session attribute: a Java stream or JSON, even if it holds only a string or a
+    /// number.
     SpringAttribute(&'a [u8]),
     Integer(i64),
     Unsigned(u64),
@@ -81,7 +83,7 @@ impl<'a> Value<'a> {
         Some(Cow::Owned(text.into_bytes()))
     }
 
-    /// A text or bytes, as they stand in the value.
+    /// The raw string or bytes, as stored in the value.
     pub(crate) fn stored_bytes(self) -> Option<&'a [u8]> {
         match self {
             Value::EscapedJson(text) => Some(text.as_bytes()),
@@ -94,7 +96,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A text without its escapes, or bytes.
+    /// The unescaped string, or the bytes.
     pub(crate) fn bytes(self) -> Option<Cow<'a, [u8]>> {
         match self {
             Value::Bytes(bytes) | Value::SpringAttribute(bytes) => Some(Cow::Borrowed(bytes)),

@@ -1,4 +1,4 @@
-//! A Redis hash as one value: a signature, then each name and each content with its length.
+//! Encodes a Redis hash as one value: a signature, followed by length-prefixed names and contents.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ impl<'a> StoredHash<'a> {
         value.starts_with(SIGNATURE)
     }
 
-    /// `None` if the value is no hash, or is damaged.
+    /// Returns `None` if the value is not a hash or is damaged.
     #[must_use]
     pub fn read(value: &'a [u8]) -> Option<Self> {
         let mut fields = BTreeMap::new();

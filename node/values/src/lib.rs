@@ -1,11 +1,11 @@
 //! Finds the user in the session data that a web framework stores.
 //!
-//! A session can contain text that a visitor typed, also text that looks like a login. So nothing
-//! here searches for patterns. Each format is walked by its lengths and quotes, and a field counts
-//! only at its exact place. Damaged data is unreadable.
+//! A session can contain user input, including text that looks like a login, so this crate never
+//! searches for patterns. It parses each format by its lengths and quotes, and recognizes a field
+//! only at its exact path. Damaged data is reported as unreadable.
 //!
-//! The work and the memory grow with the length of the value, and with nothing else. Compressed
-//! values count with their content, of at most 16 MiB and two million parts.
+//! Time and memory use depend only on the length of the value. For a compressed value, that is the
+//! decompressed length, which is limited to 16 MiB and two million elements.
 
 #![forbid(unsafe_code)]
 
@@ -129,8 +129,8 @@ pub fn has_copy_in_database(key: &[u8]) -> bool {
     key.windows(PREFIX.len()).any(|it| it == PREFIX)
 }
 
-/// The text at the first path that has one, cut at 512 bytes. The paths are those of [`inspect`].
-/// A text that is empty, is not UTF-8 or has a control character does not count.
+/// Returns the string at the first path that has one, truncated to 512 bytes. Paths work as in
+/// [`inspect`]. Strings that are empty, are not UTF-8, or contain a control character are ignored.
 pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
     let mut text = whole_text_at(key, value, paths, &[])?;
     text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));

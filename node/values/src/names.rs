@@ -1,4 +1,4 @@
-//! The names of the fields that can tell the user or the writer of a session.
+//! The names of the fields that can identify a session's user or the framework that wrote it.
 
 /// Beginnings of names that contain the name of a guard, a firewall or a scope.
 const FRAMEWORK_PREFIXES: &[&[u8]] = &[b"login_", b"_security_", b"warden.user."];

@@ -1,5 +1,5 @@
-//! What can be around a session: compression, Django's signature, Beaker's text, and entries of
-//! Rails' cache.
+//! Unwraps the layers around a session: compression, Django's signature, Beaker's encoding, and
+//! Rails cache entries.
 
 use std::borrow::Cow;
 
@@ -71,7 +71,7 @@ fn inflate<'a>(compressed: &[u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     compression::zlib(compressed, scan).map(Cow::Owned)
 }
 
-/// The content of a text that Django signed. A time and the signature follow it.
+/// Extracts the payload of a string that Django signed. A timestamp and the signature follow it.
 fn signed_content(value: &[u8]) -> Option<Vec<u8>> {
     let mut parts = value.split(|byte| *byte == b':');
     let content = parts.next()?;

@@ -1,4 +1,4 @@
-//! Reads bytes, numbers and texts from the front of a value.
+//! Reads bytes, numbers, and strings from the front of a value.
 
 use crate::work;
 

@@ -1,4 +1,4 @@
-//! One reading of a value: which fields it keeps, and whether it reached a bound.
+//! The state of one pass over a value: which fields to keep, and whether a limit was reached.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! The three fields in which Spring Session keeps the times of a session.
+//! The three fields in which Spring Session stores a session's timestamps and timeout.
 
 use crate::hash::StoredHash;
 use crate::names::SPRING_ATTRIBUTE;
@@ -30,8 +30,8 @@ impl<'a> StoredHash<'a> {
         self.number(LAST_ACCESS).filter(|_| self.0.len() == 1)
     }
 
-    /// How long a session of Spring may be idle, milliseconds. `None` for another hash, and for a
-    /// session without a time-out.
+    /// A Spring session's idle timeout in milliseconds. `None` for any other hash, and for a
+    /// session without a timeout.
     #[must_use]
     pub fn spring_idle_ms(&self) -> Option<u64> {
         self.number(CREATED).and(self.number(LAST_ACCESS))?;

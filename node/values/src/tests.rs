@@ -1,4 +1,4 @@
-//! Time and memory grow no faster than the value, also if it is made to be expensive.
+//! Time and memory use grow at most linearly with the value, even for adversarial input.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ use crate::names::SPRING_CONTEXT;
 use crate::scan::Scan;
 use crate::{Reading, StoredHash, Survey, inspect, text_at, work};
 
-/// Writes a value with a text of the given length, and the given number of further parts.
+/// Writes a value with the given string and the given number of additional elements.
 type Writer = fn(&str, usize) -> Vec<u8>;
 
 const EXPENSIVE: &[Writer] = &[

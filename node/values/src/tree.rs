@@ -1,7 +1,8 @@
-//! Follows a value whose groups begin before their content, and keeps the fields that matter.
+//! Tracks the nesting of a value whose groups open before their content, and keeps the relevant
+//! fields.
 //!
-//! The formats call this with each part of a value, in order. The open groups are a list, not calls
-//! in calls, so a deeply nested value cannot overflow the stack.
+//! The format parsers call this with each element of a value, in order. Open groups are kept in a
+//! list instead of on the call stack, so a deeply nested value cannot cause a stack overflow.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::paths::NAMES_MAX;

@@ -1,4 +1,5 @@
-//! Counts the bytes and fields that the crate looks at, so that tests need no clock.
+//! Counts the bytes and fields that the crate examines, so that tests can measure work without a
+//! clock.
 
 #[cfg(test)]
 thread_local! {

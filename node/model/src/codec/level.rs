@@ -1,26 +1,26 @@
-//! Format levels: how a stored record gets a new member.
+//! Format levels, which allow fields to be added to stored records.
 //!
-//! A record begins with the lowest level that can read it. So a record without new members keeps
-//! the bytes that it has always had, and is never converted. [`encode`](super::encode) finds the
-//! level; the adapters in this file tell it what a value needs.
+//! A record starts with the lowest level that can read it. A record that uses no new fields
+//! therefore keeps its original bytes and is never migrated. [`encode`](super::encode) determines
+//! the level, and the adapters in this file tell it which level a value requires.
 //!
-//! A level is also a version of the peer protocol. The leader raises the level of the cluster when
-//! all members know it, and refuses to write newer records until then.
+//! A level is also a version of the peer protocol. The leader raises the cluster's level once all
+//! members support it, and refuses to write newer records until then.
 //!
-//! To add a member to the session (paths are below `node/`):
+//! To add a field to the session (paths are relative to `node/`):
 //!
-//! 1. If the newest level in [`LEVELS`] is released, add a level.
-//! 2. Add the member to `Session` (`model/src/domain/session.rs`) and `Start`
-//!    (`model/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
-//!    old records, so it must never change. The leader checks entries, not rows: a row may need only
-//!    the level of the entry that writes it.
-//! 3. Copy it in `state/src/apply/sessions/session.rs`. If it can change later, also extend `Patch` and
-//!    `http/src/routes/sessions/change.rs`.
-//! 4. Read it in `http/src/routes/sessions/input.rs`, pass it on in `start.rs`, and show it in
-//!    `SessionShape` (`shape.rs`). A shown value must follow from the record, because
-//!    `http/src/request/kept_responses.rs` repeats responses.
-//! 5. Add a sample to the test of the level in `tests/offline/golden.rs`. Describe the member in its doc
-//!    comment, and write `docs/reference/openapi.json` again (CONTRIBUTING.md).
+//! 1. If the newest level in [`LEVELS`] has been released, add a level.
+//! 2. Add the field to `Session` (`model/src/domain/session.rs`) and `Start`
+//!    (`model/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Old records get
+//!    its default value, so the default must never change. The leader checks entries, not rows, so
+//!    a row must not require a higher level than the entry that writes it.
+//! 3. Copy the field in `state/src/apply/sessions/session.rs`. If it can change later, also extend
+//!    `Patch` and `http/src/routes/sessions/change.rs`.
+//! 4. Read it in `http/src/routes/sessions/input.rs`, pass it on in `start.rs`, and return it in
+//!    `SessionShape` (`shape.rs`). A returned value must be derivable from the record, because
+//!    `http/src/request/kept_responses.rs` replays responses.
+//! 5. Add a sample to the level's test in `tests/offline/golden.rs`. Describe the field in its doc
+//!    comment, and regenerate `docs/reference/openapi.json` (see CONTRIBUTING.md).
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
@@ -180,8 +180,8 @@ impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
     }
 }
 
-/// For a text that was mandatory before level `AT` and never empty: `None` is stored as the empty
-/// text.
+/// For a string that was required and never empty before level `AT`. `None` is stored as the empty
+/// string.
 pub(crate) struct TextSince<const AT: u32>;
 
 impl<const AT: u32> TextSince<AT> {
@@ -212,8 +212,8 @@ impl<const AT: u32> TextSince<AT> {
     }
 }
 
-/// For the member of a record that holds a format level itself. Releases below that level cannot
-/// read the record, so they refuse the data of a cluster that has reached it.
+/// For a field that itself holds a format level. Releases below that level cannot read the record,
+/// so they reject the data of a cluster that has reached it.
 pub struct LevelNumber;
 
 impl LevelNumber {

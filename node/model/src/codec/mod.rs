@@ -1,8 +1,8 @@
-//! The only module that uses bincode. A record is a byte, then the value. Persisted encodings must
-//! not change; tests compare them with golden bytes.
+//! The only module that uses bincode. A record consists of a header byte followed by the value.
+//! Persisted encodings must not change, and tests compare them with golden files.
 //!
-//! The byte says which format level the reader must know. `level` has the serde adapters with
-//! which a record gets new members.
+//! The header byte specifies the format level that the reader must support. `level` contains the
+//! serde adapters for adding fields to a record.
 
 mod level;
 
@@ -151,8 +151,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
-/// Decodes only the first members of a record, as a tuple that borrows from the bytes. `None` if
-/// the record does not begin with such members.
+/// Decodes only the leading fields of a record, as a tuple that borrows from the bytes. Returns
+/// `None` if the record does not start with such fields.
 pub fn decode_head<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
     let decoded = bincode::borrow_decode_from_slice(record.get(1..)?, bincode::config::standard());
     decoded.ok().map(|(head, _)| head)

@@ -1,4 +1,4 @@
-//! The lifetime in a write under a key of an application.
+//! The lifetime that an application requests when it writes a key.
 
 use crate::tagged;
 

@@ -1,8 +1,7 @@
-//! The commands that go through the replicated log, and the outcomes and events that come from
-//! applying them.
+//! The commands in the replicated log, and the outcomes and events that result from applying them.
 //!
-//! The explicit tags define the persisted format; the order of the variants does not matter. A tag
-//! is never reused. A new variant gets a new tag.
+//! The explicit tags define the persisted format, so the order of the variants does not matter.
+//! Tags are never reused: a new variant gets a new tag.
 
 mod lifetime;
 mod plain;
@@ -84,7 +83,7 @@ tagged! {
         8 => FinalizeEndings(FinalizeEndings),
         /// Deletes records that have been kept long enough.
         9 => DeleteExpired(DeleteExpired),
-        /// Retires a node id for ever.
+        /// Permanently retires a node ID.
         10 => RetireNode(RetireNode),
         /// Replaces the root API key.
         11 => ResetRoot(ResetRoot),
@@ -106,8 +105,8 @@ tagged! {
         19 => RevokeApiKey(RevokeApiKey),
         /// Records when API keys were last used.
         20 => NoteApiKeys(NoteApiKeys),
-        /// After a theft of the data and the cluster secret, ends everything that the thief could
-        /// use.
+        /// Sets cluster time back after it has run ahead. Revokes every session and withdraws every
+        /// signing key.
         21 => RecoverClock(RecoverClock),
         /// Changes nothing. It only records, under its `Idempotency-Key`, a write that was done
         /// outside the state, with the number that the response showed.
@@ -128,11 +127,12 @@ tagged! {
         29 => Audit(Vec<AuditRecord>),
         /// Sets how many entries of the audit log are kept.
         30 => SetAuditEntriesMax(SetAuditEntriesMax),
-        /// Ends what a thief can use who has a copy of the data and the cluster secret.
+        /// Revokes everything that an attacker could use with a copy of the data and the cluster
+        /// secret.
         31 => EndStolen(EndStolen),
         /// Bounds the bytes of all sessions. The number is how many a session may have on average.
         32 => BoundSessionBytes(u64),
-        /// Replaces the policy, and settings that are stored beside it, in one step.
+        /// Atomically replaces the policy and the settings stored alongside it.
         33 => SetSettings(SetSettings) since 14,
         /// Gives each kind of call its own share of the audit log from now on.
         34 => ShareAuditLog(()) since 14,
@@ -147,9 +147,9 @@ tagged! {
         38 => RenewStoredSession(RenewStoredSession) since 16,
         /// Records that a request has read a key after a login under it had ended.
         39 => NoteSessionRead(TokenHash) since 16,
-        /// Deletes sessions of visitors, by their start indexes. At most [`SWEEP_ENTRY_MAX`].
+        /// Deletes anonymous sessions by start index, at most [`SWEEP_ENTRY_MAX`].
         40 => DropVisitors(Vec<LogIndex>) since 16,
-        /// Replaces the data beside a session.
+        /// Replaces the data attached to a session.
         41 => PutData(PutData) since 16,
         /// Keeps the receipt of a confirmed revocation. The first receipt of a revocation stays.
         42 => KeepReceipt(Box<Receipt>) since 20,
@@ -290,8 +290,8 @@ pub struct Start {
     /// The absolute lifetime in milliseconds, from the entry's time on. `None`: the lifetime of the
     /// policy that is in force when the entry is applied.
     pub ttl_ms: Option<u64>,
-    /// The idle time-out in milliseconds. `None`: the idle time-out of the policy that is in force
-    /// when the entry is applied.
+    /// The idle timeout in milliseconds. If `None`, the policy in force when the entry is applied
+    /// determines it.
     pub idle_timeout_ms: Option<u64>,
     /// The attributes, as a canonical JSON object.
     pub attributes: String,
@@ -304,11 +304,11 @@ pub struct Start {
     /// Whether the application has chosen the token. Such a token may have had a session before.
     #[serde(with = "Since::<16>")]
     pub own_token: bool,
-    /// The token of a visitor who logs in. The visitor's session ends, and its data goes on in this
-    /// session.
+    /// The token of the anonymous session that this login continues. That session ends, and the new
+    /// session inherits its data.
     #[serde(with = "Since::<16>")]
     pub visitor: Option<TokenHash>,
-    /// The data beside the session.
+    /// The data to attach to the session.
     #[serde(with = "Since::<16>")]
     pub data: Option<Blob>,
     /// The session of a staff member who acts as the user.
@@ -340,7 +340,7 @@ pub struct StartActor {
     pub reason: String,
 }
 
-/// Replaces the data beside a session. The outcome is the new version of the data.
+/// Replaces the data attached to a session. The outcome is the data's new version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PutData {
     /// The id of the session.
@@ -351,13 +351,13 @@ pub struct PutData {
     pub data: Blob,
 }
 
-/// Changes a session's record. The proposer has computed the new texts from `expected_version`;
-/// `apply` refuses the command if the record has another version.
+/// Updates a session's record. The proposer computed the new values from `expected_version`, so
+/// `apply` rejects the command if the record is at a different version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Patch {
     /// The id of the session.
     pub session_id: SessionId,
-    /// The version that the texts were computed from.
+    /// The version from which the new values were computed.
     pub expected_version: u64,
     /// The new attributes as canonical JSON, if they change.
     pub attributes: Option<String>,
@@ -458,15 +458,15 @@ pub struct FinalizeEndings {
 /// kind that one `DeleteExpired` may delete.
 pub const SWEEP_ENTRY_MAX: u64 = 1_000;
 
-/// Deletes tombstones, revocations, remembered outcomes, keyed writes, API keys and invitations
-/// that are no longer needed at the entry's time.
+/// Deletes tombstones, revocations, remembered outcomes, idempotent writes, API keys, and
+/// invitations that are no longer needed at the entry's time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeleteExpired {
     /// The most rows of each kind to delete.
     pub max: u64,
 }
 
-/// Retires a node id for ever.
+/// Permanently retires a node ID.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RetireNode {
     /// The id of the node.
@@ -588,8 +588,7 @@ pub struct SetAuditEntriesMax {
     pub max: u64,
 }
 
-/// Replaces the policy, and settings that are stored beside it. It counts as one change of the
-/// policy.
+/// Replaces the policy and the settings stored alongside it. This counts as one policy change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetSettings {
     /// The new policy. If only other settings change, it is the current policy.
@@ -600,7 +599,7 @@ pub struct SetSettings {
     pub jwt_typ: Option<JwtTyp>,
     /// The most entries of the audit log to keep, if that changes.
     pub audit_entries_max: Option<u64>,
-    /// For how long the audit log keeps an entry, if that changes; 0 is no limit.
+    /// The new retention period of the audit log, if it changes. 0 means unlimited.
     #[serde(with = "Since::<22>")]
     pub audit_retention_seconds: Option<u64>,
 }
@@ -753,9 +752,9 @@ pub struct RecoverClock {
     pub keyring: Keyring,
 }
 
-/// After a theft of the data and the cluster secret, ends everything that the thief could use:
-/// every signing key, every invitation, every remembered secret and the root key. It also ends all
-/// sessions and the secrets of all API keys, unless the operator keeps them.
+/// Revokes everything that an attacker could use after the data and the cluster secret are
+/// compromised: every signing key, every invitation, every remembered secret, and the root key. It
+/// also revokes all sessions and the secrets of all API keys, unless the operator keeps them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EndStolen {
     /// The id of the new cluster secret. `apply` does nothing if this was already done for that
@@ -776,8 +775,9 @@ pub struct EndStolen {
     pub given_away: Option<GivenAway>,
 }
 
-/// The sessions whose credentials a thief can decrypt: every stored session, and those that the
-/// members name, whose tokens a response has shown for an `Idempotency-Key`.
+/// The exposed sessions, whose credentials an attacker can decrypt. These are all stored sessions,
+/// plus the sessions selected by the fields below, whose tokens were retained in the response to an
+/// idempotent write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GivenAway {
     /// All sessions with a lower start index.
@@ -789,7 +789,7 @@ pub struct GivenAway {
     pub counts: GivenAwayCounts,
 }
 
-/// How many sessions are given away, for each cause.
+/// The number of exposed sessions, by cause.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct GivenAwayCounts {
     /// The stored sessions.
@@ -799,7 +799,7 @@ pub struct GivenAwayCounts {
 }
 
 impl GivenAwayCounts {
-    /// How many sessions are given away.
+    /// The total number of exposed sessions.
     #[must_use]
     pub fn total(self) -> u64 {
         self.session_keys.saturating_add(self.shown_tokens)
@@ -818,7 +818,7 @@ tagged! {
         /// rows that were deleted (`DeleteExpired`), or the times that were recorded (`Touch`,
         /// `NoteApiKeys`). For `Note`, it is the number in the command.
         3 => Count(u64),
-        /// Certainly not done.
+        /// Definitely not applied.
         4 => Refused(Refusal),
         /// Already done earlier, under the same `Idempotency-Key`.
         5 => Replayed(Replayed),
@@ -847,7 +847,7 @@ tagged! {
         1 => SessionNotFound(()),
         /// The session has ended.
         2 => SessionEnded(Arc<Session>),
-        /// The record has another version than the command expects. Holds the current version.
+        /// The record is not at the expected version. Holds the current version.
         3 => VersionConflict(u64),
         /// The user has as many active sessions as the policy allows. The number is that limit.
         4 => SessionLimit(u64),
@@ -861,14 +861,14 @@ tagged! {
         8 => AboveCap(u64),
         /// The id or the token is already in use.
         9 => Taken(()),
-        /// The keyring has another generation than the command expects. Holds the current
+        /// The keyring is not at the generation that the command expects. Holds the current
         /// generation.
         10 => KeyringChanged(u64),
         /// The next key may sign only from this moment on, unless the rotation is forced.
         11 => NextKeyTooYoung(Moment),
         /// The keyring has no key with this kid.
         12 => UnknownSigningKey(()),
-        /// The policy has another version than the command expects. Holds the current version.
+        /// The policy is not at the expected version. Holds the current version.
         13 => PolicyChanged(u64),
         /// The API key does not exist.
         14 => UnknownApiKey(()),
@@ -878,7 +878,7 @@ tagged! {
         16 => InFuture(Moment),
         /// The same `Idempotency-Key` was used with another request body.
         17 => OtherBody(()),
-        /// The state already remembers the largest allowed number of keyed writes.
+        /// The state already holds the maximum number of idempotent writes.
         18 => TooManyIdempotentWrites(()),
         /// Cluster time is not ahead, so there is nothing to recover from. Holds the cluster time.
         19 => ClockIsSound(Moment),
@@ -908,9 +908,9 @@ tagged! {
         39 => UnknownWebhook(()),
         /// A webhook has this name already.
         40 => WebhookExists(()),
-        /// The webhook has had no secret since a theft.
+        /// The webhook's secret was removed after a compromise and has not been replaced.
         41 => WebhookLacksSecret(()),
-        /// The application still has a provider or a webhook.
+        /// The application still has an identity provider, a webhook, or non-session keys.
         42 => ApplicationInUse(()),
         /// This attempt does nothing, and no later one will. An earlier attempt may have been decided.
         43 => TicketClosed(()),

@@ -1,4 +1,4 @@
-//! The commands for plain values.
+//! The commands for non-session keys.
 
 use super::lifetime::AskedLifetime;
 use crate::domain::{
@@ -69,9 +69,9 @@ tagged! {
     /// Why nothing can be added to a value.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum CounterFault {
-        /// It is no whole number of 64 bits.
+        /// The value is not a 64-bit integer.
         1 => NoInteger(()),
-        /// The sum would be none.
+        /// The sum would overflow a 64-bit integer.
         2 => Overflow(()),
     }
 }
@@ -89,8 +89,8 @@ impl AddToCounter {
 }
 
 impl PlainChange {
-    /// What the key holds after the change at `now`, and a number: the new count of a counter, else 1
-    /// if the change was made, and 0 if not.
+    /// Returns the key's content after the change at `now`, and a number. For a counter, the number
+    /// is the new count. Otherwise it is 1 if the change was applied and 0 if not.
     ///
     /// # Errors
     /// See [`CounterFault`].

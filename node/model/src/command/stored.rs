@@ -1,4 +1,4 @@
-//! The commands for sessions that an application keeps under keys of its own.
+//! The commands for stored sessions.
 
 use super::lifetime::AskedLifetime;
 use super::plain::PlainWrite;
@@ -42,7 +42,7 @@ pub struct StoreSession {
     pub facts: WriteFacts,
 }
 
-/// What a node knows about a write, beside its user.
+/// What a node knows about a write, in addition to its user.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct WriteFacts {
     /// The number of the Redis database that the connection has selected.
@@ -52,7 +52,7 @@ pub struct WriteFacts {
     /// The version of the application's fields by which the node has read the value. `apply` refuses
     /// any but the current one, with `VersionConflict`.
     pub fields_version: LogIndex,
-    /// During a walk: the start index of the session under the key, if the node has read that again.
+    /// During a reindex, the start index of the session at the key, if the node has reindexed it.
     pub reread: LogIndex,
     /// Whether each login of the application gets a new key, although `writer` says otherwise.
     pub has_new_key_at_login: bool,
@@ -196,7 +196,7 @@ pub struct SetFields {
 /// Changes how Curfew treats the keys of an application; `None` keeps a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct SetKeyRules {
-    /// The keys that are no sessions. The leader then moves the stored ones.
+    /// The non-session keys. When they change, the leader converts the existing keys.
     pub plain: Option<PlainKeys>,
     /// Whether the sessions with a user that would become plain values end instead.
     pub ends_logins: bool,
@@ -209,7 +209,8 @@ pub struct SetKeyRules {
 /// What a node has found in values that it has read again.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reread {
-    /// The index of the entry that began the walk. `apply` ignores the results of an earlier walk.
+    /// The index of the entry that started the reindex. `apply` ignores results from an earlier
+    /// reindex.
     pub walk: LogIndex,
     /// The sessions that differ from their values, oldest first.
     pub sessions: Vec<RereadSession>,

@@ -1,5 +1,5 @@
-//! The tasks that write commands without a caller. An operator can disable each by its name, so that
-//! it does not write an entry again that has ended the nodes.
+//! Background tasks that write commands. An operator can disable a task by name, to stop it from
+//! rewriting an entry that crashed the nodes.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Sessions in which one user acts as another, such as support staff who must see what a user sees.
+//! Impersonation sessions, in which one user acts as another, for example to provide support.
 
 use super::{LogIndex, SessionId};
 use serde::{Deserialize, Serialize};

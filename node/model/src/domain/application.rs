@@ -1,7 +1,7 @@
-//! Applications: each has its own sessions, user ids and audience.
+//! Applications, each with its own sessions, user IDs, and audience.
 //!
-//! A session belongs to the application that has the name in its `client_id`. Sessions with any other
-//! `client_id` share their users with each other.
+//! A session belongs to the application whose name matches its `client_id`. All sessions that match
+//! no application share one set of users.
 
 use super::{LogIndex, Moment};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,9 @@
-//! The entries of the audit log, and the chain of hashes that connects them.
+//! Audit log entries and the hash chain that links them.
 //!
-//! The hash of an entry is the SHA-256 of its JSON text without the member `hash`. In that text,
-//! the members are sorted by name and there are no spaces. One of the members is the hash of the
-//! previous entry. So an exported entry can be checked with common tools, and a changed entry also
-//! breaks the links after it.
+//! An entry's hash is the SHA-256 of its JSON without the `hash` field, with the fields sorted by
+//! name and no whitespace. One of the fields is the hash of the previous entry. As a result, an
+//! exported entry can be verified with standard tools, and altering an entry breaks the rest of the
+//! chain.
 
 use super::{ApiKeyId, Moment};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -100,7 +100,7 @@ impl AuditRecord {
         }
     }
 
-    /// Cuts long texts, and replaces control characters. A second call changes nothing.
+    /// Truncates long strings and replaces control characters. This is idempotent.
     #[must_use]
     pub(crate) fn bounded(self) -> Self {
         Self {
@@ -164,10 +164,10 @@ impl AuditEntry {
         entry
     }
 
-    /// The text whose SHA-256 is the hash of the entry.
+    /// The JSON whose SHA-256 is the entry's hash.
     ///
     /// # Panics
-    /// Never: texts and numbers always serialise.
+    /// Never, because strings and numbers always serialize.
     #[must_use]
     pub fn text(&self) -> String {
         let Self {
@@ -197,10 +197,10 @@ impl AuditEntry {
 }
 
 impl AuditHash {
-    /// The SHA-256 of a text.
+    /// The SHA-256 of a string.
     ///
     /// # Panics
-    /// Never: SHA-256 has 32 bytes.
+    /// Never, because a SHA-256 digest is always 32 bytes.
     #[must_use]
     pub fn from_text(text: &str) -> Self {
         Self(

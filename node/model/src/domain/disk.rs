@@ -1,9 +1,8 @@
-//! How members recognise a disk that was put back from an older copy, as the restore of a virtual
-//! machine does (G1).
+//! Detects a disk that was restored from an older copy, such as a virtual machine snapshot (G1).
 //!
-//! Such a disk has forgotten votes and log entries that it had acknowledged. The other members
-//! recognise it by one of two signs: the disk lacks the last start that they remember, or its log
-//! ends before an entry that it had acknowledged.
+//! Such a disk has lost votes and log entries that it had acknowledged. The other members recognize
+//! it in one of two ways: the disk lacks the last start that they remember, or its log ends before
+//! an entry that it had acknowledged.
 
 use super::{LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
@@ -66,7 +65,7 @@ pub struct KnownDisk {
 }
 
 impl KnownDisk {
-    /// Whether a disk with these facts was put back from an older copy.
+    /// Whether a disk with these facts was restored from an older copy.
     #[must_use]
     pub(crate) fn is_ahead_of(&self, facts: &DiskFacts) -> bool {
         let last = self.starts.recent.last();
@@ -93,10 +92,10 @@ pub enum DiskVerdict {
     /// The disks of a majority were put back, and no cluster has used them since. So the whole
     /// cluster was restored. The nodes go on together, and the newest disk has the log that counts.
     RestoredTogether,
-    /// The member's disk was put back from an older copy. The disks of a majority were not.
+    /// The member's disk was restored from an older copy, but the disks of a majority were not.
     WentBack,
-    /// The member's disk was put back from an older copy. To decide, this node must first hear
-    /// these voters.
+    /// The member's disk was restored from an older copy. This node must hear from these voters
+    /// before it can decide.
     Undecided(Vec<NodeId>),
     /// The disks of a majority were put back, and their cluster went on without this node.
     LeftBehind,

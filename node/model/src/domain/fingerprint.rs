@@ -1,4 +1,5 @@
-//! Fingerprints of credentials. They show whether a credential has been replaced, but not its hash.
+//! Credential fingerprints, which show whether a credential was replaced without revealing its
+//! hash.
 
 use super::basic::ids::public_id;
 use super::{ApiKey, Session};

@@ -1,5 +1,5 @@
-//! What the log stores of an `Idempotency-Key`: two hashes, and the one secret that a repeated
-//! response must show again.
+//! The log's representation of an `Idempotency-Key`: two hashes, and the secret, if any, that a
+//! replayed response must include.
 
 use super::SealedSecret;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! The terms of the product as types: ids, moments, the session, the policy. Pure functions only.
+//! The domain types, such as IDs, timestamps, sessions, and the policy. All functions are pure.
 //!
-//! This module knows no clock, randomness, disk, network or wire format. Every other module may use
-//! it, and it uses none of them.
+//! This module does not depend on clocks, randomness, disks, the network, or wire formats. Any
+//! other module may use it, and it uses none of them.
 
 mod actor;
 mod application;

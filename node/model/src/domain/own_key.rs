@@ -1,5 +1,5 @@
-//! Sessions that an application keeps under keys of its own, as web frameworks do in Redis: who may
-//! write under a key after a session has ended there.
+//! Stored sessions, which an application keeps under its own keys as web frameworks do in Redis.
+//! These types determine who may write to a key after its session has ended.
 
 use super::Moment;
 use crate::codec::Since;
@@ -45,7 +45,8 @@ pub struct KeyNotes {
     /// Whether it started under the key of a revoked login of its user.
     #[serde(with = "Since::<22>")]
     pub has_returned: bool,
-    /// Whether its login was seen, and had another key than the browser had before.
+    /// Whether Curfew observed the login, and the login used a different key from the browser's
+    /// previous one.
     #[serde(with = "Since::<22>")]
     pub has_new_key: bool,
     /// Whether a renewal has made it expire earlier, and the cluster has not noted that for a restore.

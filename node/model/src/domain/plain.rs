@@ -1,5 +1,5 @@
-//! Plain values: what an application keeps beside its sessions, such as locks, counters and accounts.
-//! They have no user, and no revocation ends one.
+//! Non-session keys, which hold an application's other data, such as locks, counters, and accounts.
+//! They have no user and are not affected by revocations.
 
 use super::basic::pattern::matches_pattern;
 use super::{Blob, ImportOrigin, Moment, TokenHash};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The bytes that the plain values of an application may have, unless an operator sets another quota.
 pub const PLAIN_QUOTA_DEFAULT_BYTES: u64 = 64 << 20;
 
-/// The keys of an application that are no sessions.
+/// The patterns that define an application's non-session keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct PlainKeys {
     /// A key that matches one of these is plain.
@@ -59,7 +59,7 @@ pub fn plain_slot(application: &str, token: &TokenHash) -> TokenHash {
     TokenHash(slot.expect("the hash has 32 bytes"))
 }
 
-/// The number in a text. Like Redis, refuses a plus sign and zeros before the number.
+/// Parses an integer. Like Redis, this rejects a plus sign and leading zeros.
 #[must_use]
 pub fn exact_integer(text: &[u8]) -> Option<i64> {
     let is_exact = matches!(text, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);

@@ -1,7 +1,8 @@
-//! Login providers: an OpenID provider logs a user in, and later reports the logout.
+//! Identity providers: an OpenID provider logs a user in and later reports the logout.
 //!
-//! A [`Link`] and a logout meet by [`Subject`]. They are compared by the provider's own times, so a
-//! replayed logout ends no later login, and a logout also ends a login that reaches Curfew after it.
+//! A logout matches a [`Link`] by [`Subject`]. The two are ordered by the provider's own
+//! timestamps, so a replayed logout does not revoke a later login, and a logout does revoke an
+//! earlier login that reaches Curfew after it.
 
 use super::{LogIndex, Moment};
 use crate::codec::Since;

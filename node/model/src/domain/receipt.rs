@@ -1,4 +1,4 @@
-//! The receipt of a confirmed revocation: what it ended, and when each node refused.
+//! The receipt of a confirmed revocation: what it revoked, and when each node began rejecting it.
 
 use super::{
     Cause, ClusterId, Ending, LogIndex, Moment, NodeId, Position, Revoked, Session, SessionId,

@@ -1,4 +1,4 @@
-//! What has failed for the clients of a node, and only that node knows.
+//! Client failures that are known only to the node on which they occurred.
 
 use super::Moment;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub enum RefusalKind {
     Right,
     /// Logins keep coming under the key of an ended one, though each should have a new key.
     OldKey,
-    /// The application has restored an ended session from a copy of its own.
+    /// The application restored an ended session from its own copy.
     Copy,
     /// No Redis command: a logout token has named a linked login of the application, and ended nothing.
     Logout,

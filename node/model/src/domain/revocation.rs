@@ -1,4 +1,4 @@
-//! Revocations: replicated records that sessions or keys have ended before their time.
+//! Revocations: replicated records of sessions or keys that were invalidated before they expired.
 
 use super::{LogIndex, Moment, SessionId, UserGroup};
 use crate::codec::Since;

@@ -1,4 +1,4 @@
-//! The session record, and questions about it that need no clock and no I/O.
+//! The session record, and queries on it that need no clock or I/O.
 
 use super::basic::text::NAME_MAX_BYTES;
 use super::{Actor, LogIndex, Moment, OwnSessionKey, SessionId, TokenHash};
@@ -36,7 +36,7 @@ pub struct Session {
     pub last_seen_at: Moment,
     /// Its absolute expiry.
     pub expires_at: Moment,
-    /// It ends after this many milliseconds without being seen; `None`: no idle time-out.
+    /// The session expires after this many milliseconds without use. `None` means no idle timeout.
     pub idle_timeout_ms: Option<u64>,
     /// A JSON object as canonical text.
     pub attributes: String,
@@ -50,8 +50,7 @@ pub struct Session {
     pub version: u64,
     /// How the session ended. `None` if no entry has written an ending into this record.
     pub ended: Option<Ending>,
-    /// For a session that an application keeps under a key of its own: what decides about late
-    /// writes under that key.
+    /// For a stored session, the information used to detect late saves to its key.
     #[serde(with = "Since::<16>")]
     pub own_key: Option<OwnSessionKey>,
     /// The log index of the last change that was to apply at once; 0: there was none. JWTs from
@@ -82,7 +81,7 @@ tagged! {
     pub enum Cause {
         /// A caller revoked it.
         1 => Revoked(Revoked),
-        /// Its idle time-out or its absolute lifetime ended.
+        /// The session reached its idle timeout or its absolute lifetime.
         2 => Expired(Expired),
         /// A newer session of the same user replaced it, because of the limit per user.
         3 => Evicted(Evicted),
@@ -101,7 +100,7 @@ pub struct Revoked {
 /// What a session's record says about its expiry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expired {
-    /// `true`: the idle time-out ended it; `false`: its absolute lifetime did.
+    /// `true` if the session reached its idle timeout, `false` if it reached its absolute lifetime.
     pub idle: bool,
 }
 
@@ -117,7 +116,7 @@ pub struct Evicted {
 pub struct SessionDeadline {
     /// The moment, by cluster time.
     pub at: Moment,
-    /// `true`: the idle time-out comes first; `false`: the absolute lifetime does.
+    /// `true` if the idle timeout comes first, `false` if the absolute lifetime does.
     pub idle: bool,
 }
 
@@ -162,13 +161,13 @@ impl Session {
             .sum()
     }
 
-    /// When the idle time-out ends it, if it has one.
+    /// When the session reaches its idle timeout, if it has one.
     #[must_use]
     pub fn idle_expires_at(&self) -> Option<Moment> {
         self.idle_timeout_ms.map(|ms| self.last_seen_at.plus_ms(ms))
     }
 
-    /// Its idle time-out or its absolute expiry, whichever comes first.
+    /// The idle timeout or the absolute expiration time, whichever comes first.
     #[must_use]
     pub fn deadline(&self) -> SessionDeadline {
         match self.idle_expires_at() {
@@ -219,8 +218,8 @@ impl Session {
         Some(factors)
     }
 
-    /// The shortest time between two recorded last-seen times, milliseconds: a tenth of the idle
-    /// time-out, or ten minutes if the session has none.
+    /// The minimum interval between recorded last-seen times, in milliseconds: a tenth of the idle
+    /// timeout, or ten minutes if the session has none.
     #[must_use]
     pub fn touch_interval_ms(&self) -> u64 {
         self.idle_timeout_ms.map_or(600_000, |ms| (ms / 10).max(1))

@@ -1,4 +1,4 @@
-//! The limits of the replicated state that can refuse a command.
+//! The limits of the replicated state that can cause a command to be rejected.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -41,7 +41,7 @@ limits! {
     SessionBytes = "session_bytes_max",
     /// The bytes of one application's sessions.
     ApplicationBytes = "application_bytes_max",
-    /// The bytes of the data beside all sessions.
+    /// The total size of the data attached to all sessions.
     DataBytes = "data_total_max_bytes",
     /// The bytes of the plain values of one application.
     PlainBytes = "plain_quota_bytes",
@@ -73,7 +73,8 @@ limits! {
     RetiredNodes = "retired_nodes_max",
     /// How often cluster time can be set back.
     ClockRecoveries = "clock_recoveries_max",
-    /// A session cannot become a stored one while the answer to a theft ends the stored sessions.
+    /// A session cannot become a stored session while stored sessions are being revoked after a
+    /// compromise.
     PendingTheft = "pending_theft",
 }
 

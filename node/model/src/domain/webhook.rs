@@ -44,7 +44,7 @@ pub struct Webhook {
 pub struct WebhookHeaders {
     /// Their names.
     pub names: Vec<String>,
-    /// Their values, one in each line. `None` without names, or after a theft.
+    /// The header values, one per line. `None` if there are no headers, or after a compromise.
     pub values: Option<SealedSecret>,
 }
 

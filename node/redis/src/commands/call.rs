@@ -1,4 +1,4 @@
-//! One command, with everything that it may use.
+//! One command and its execution context.
 
 use crate::availability::Availability;
 use crate::error::{CommandError, CommandResult};
@@ -29,7 +29,7 @@ pub(crate) struct ConnectionFacts {
     pub(crate) availability: Arc<Availability>,
 }
 
-/// The answer to a command, or its error.
+/// A command's reply or error.
 pub(crate) type CommandReply = CommandResult<Reply>;
 
 impl<'a> CommandCall<'a> {

@@ -1,4 +1,4 @@
-//! Commands that add to a counter. Only a plain key can have one.
+//! Counter commands, which work only on non-session keys.
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
@@ -41,7 +41,7 @@ pub(crate) async fn add(
 
 /// What a key shows of its pattern. Its other parts may be data.
 fn hint(key: &[u8]) -> String {
-    // Better Auth counts under an address and a path, beside sessions with the same prefix.
+    // Better Auth keys its counters by IP address and path, with the same prefix as its sessions.
     if key.windows(2).any(|it| it == b"|/") {
         return "; this key matches `*|/*`".to_owned();
     }

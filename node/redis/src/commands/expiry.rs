@@ -6,9 +6,9 @@ use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use curfew_service::stored::{Lifetime, StoredSessions};
 
-/// The answer of `TTL` without the key.
+/// What `TTL` returns if the key does not exist.
 const NO_KEY: i64 = -2;
-/// The answer of `TTL` for a session that lasts as long as the policy allows.
+/// What `TTL` returns for a session that lasts as long as the policy allows.
 const NO_EXPIRY: i64 = -1;
 
 /// `EXPIRE key s [NX | XX | GT | LT]`

@@ -8,7 +8,7 @@ use curfew_model::command::{AddToCounter, CounterFault};
 use curfew_values::StoredHash;
 use std::collections::BTreeSet;
 
-/// The most bytes that the answer to `HMGET` may have. It can name a field many times.
+/// The maximum size of an `HMGET` reply. The command can request the same field many times.
 const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// `HSET key field value ..` and `HMSET key field value ..`

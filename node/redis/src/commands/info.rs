@@ -1,4 +1,4 @@
-//! `INFO`: what clients read before they start, and the figures for a monitor.
+//! `INFO`: the fields that clients read at startup, and statistics for monitoring tools.
 
 use super::call::{CommandCall, CommandReply, is_option};
 use super::server::REDIS_VERSION;

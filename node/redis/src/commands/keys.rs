@@ -1,4 +1,4 @@
-//! Commands that find, list and end sessions.
+//! Commands that find, list, and revoke sessions.
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
@@ -14,7 +14,7 @@ const PAGE_KEYS: usize = 1_000;
 const PATTERN_MAX_BYTES: usize = 2 * SESSION_KEY_MAX_BYTES;
 /// After this many steps of matching at worst, other connections get their turn.
 const STEPS_MAX: usize = 2_000_000;
-/// The most keys in the answer to `KEYS`.
+/// The maximum number of keys in a `KEYS` reply.
 const ANSWER_MAX_KEYS: usize = 100_000;
 
 /// `DEL key ..` and `UNLINK key ..`

@@ -1,4 +1,4 @@
-//! Times in commands: seconds or milliseconds, from now or since the epoch.
+//! Expiration arguments: seconds or milliseconds, either relative or since the epoch.
 
 use super::call::{integer, is_option};
 use crate::error::{CommandError, CommandResult};
@@ -51,10 +51,10 @@ impl TimeUnit {
         }
     }
 
-    /// Reads a time in this unit.
+    /// Parses a time in this unit.
     ///
     /// # Errors
-    /// When the word is no number, or has too many milliseconds.
+    /// If the argument is not a number, or is out of range in milliseconds.
     pub(crate) fn read(self, word: &[u8], now: Moment, command: &str) -> CommandResult<ExpiryTime> {
         let number = integer(word)?;
         let factor = match self {

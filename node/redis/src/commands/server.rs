@@ -1,4 +1,4 @@
-//! Commands about the server, which clients send when they connect or look around.
+//! Server commands, which clients send when they connect or inspect the server.
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::availability::{host_and_port, run_id};

@@ -1,4 +1,4 @@
-//! The commands of this listener.
+//! The table of supported commands.
 
 use super::call::{CommandCall, CommandReply};
 use super::{counters, expiry, hashes, info, keys, scripts, server, values};

@@ -1,4 +1,4 @@
-//! Commands that read and store values: `GET`, `SET` and their relatives.
+//! Commands that read and store values: `GET`, `SET`, and their variants.
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use super::lifetime::{TimeUnit, invalid_time};
@@ -11,7 +11,7 @@ use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
 use futures::TryStreamExt as _;
 use std::pin::pin;
 
-/// The most bytes that the answer to `MGET` may have.
+/// The maximum size of an `MGET` reply.
 const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// `GET key`
@@ -168,7 +168,7 @@ struct SetOptions {
     condition: Condition,
     /// `None`: the time has passed already.
     lifetime: Option<Lifetime>,
-    /// Whether the answer is the earlier value.
+    /// Whether to return the previous value.
     answers_earlier: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Answers the subcommands of `SENTINEL`.
+//! Handles the subcommands of `SENTINEL`.
 
 use super::members::Sentinel;
 use crate::availability::{host_and_port, run_id};

@@ -52,7 +52,8 @@ impl Sentinel {
         self.redis.availability.check(node)
     }
 
-    /// The address that clients should use: that of this node, else of any member that serves.
+    /// The address that clients should use: this node's if it is serving, and otherwise that of any
+    /// member that is.
     pub(super) fn master(&self) -> CommandResult<String> {
         let own = self
             .check()

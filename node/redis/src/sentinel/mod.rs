@@ -1,7 +1,9 @@
-//! Each node answers as a Redis Sentinel, so that clients change nodes by their configuration alone.
+//! Each node emulates a Redis Sentinel, so that clients can fail over with only a configuration
+//! change.
 //!
-//! A Sentinel names its own node as the master: every node serves all sessions, and it knows best
-//! whether its node can. It lists no replicas, because PHP must read and write on one connection.
+//! A Sentinel reports its own node as the master, because every node serves all sessions and the
+//! local Sentinel knows best whether its node is available. It lists no replicas, because PHP must
+//! read and write on the same connection.
 
 mod answers;
 mod connection;

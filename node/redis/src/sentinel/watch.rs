@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// How often a Sentinel looks at its own node.
 const ROUND: Duration = Duration::from_millis(50);
-/// The pause between an answer of a member and the next question.
+/// The delay between a member's response and the next poll.
 const MEMBER_PAUSE: Duration = Duration::from_millis(200);
-/// After how long a member without an answer counts as down, milliseconds.
+/// How long a member can be unresponsive before it is considered down.
 const SILENCE_MAX_MS: u64 = 1_000;
 /// How often a node without a leader closes the connections of its clients.
 const DISMISSAL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! The calls that this node has answered and not yet written to the audit log. The keeper writes
-//! them once a second.
+//! Queues the calls that this node has handled but not yet written to the audit log. The
+//! maintenance actor flushes the queue once per second.
 
 use super::proposer::Proposer;
 use curfew_model::command::{Command, Outcome};
@@ -12,8 +12,8 @@ use std::sync::{Mutex, MutexGuard};
 
 const LOG_TARGET: &str = "curfew_api::actors::audit";
 
-/// The most revocations that may wait. Further ones are dropped and counted. Changes by admins
-/// always find room.
+/// The maximum number of queued revocations. Any more are dropped and counted. Admin changes are
+/// always queued.
 const WAITING_MAX: usize = 10_000;
 /// The most kinds of refusals that are counted separately, and the most kinds of reads. Further
 /// calls are counted together, whatever their client.

@@ -1,9 +1,9 @@
-//! Why an operation on a session failed.
+//! Errors from operations on a session.
 
 use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_crypto::tokens::MintError;
 
-/// Why an operation failed. The texts are for the operator.
+/// Why an operation failed. The messages are intended for operators.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ActError {
     /// The session ended in the meantime.

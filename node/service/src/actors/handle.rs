@@ -1,4 +1,5 @@
-//! What the session service asks of the actors: JWTs, changes in turn, and last-seen times.
+//! The session service's interface to the actors: issuing JWTs, serializing updates, and recording
+//! last-seen times.
 
 use super::audit::{self, AuditQueue, Audited};
 use super::error::ActError;
@@ -29,27 +30,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
 
-/// A noted last-seen time is normally committed within this time, milliseconds: one round of the
-/// keeper, and as long again for the proposal. If the session would expire sooner, the request
-/// waits until the last-seen time is committed.
+/// How long it normally takes to commit a queued last-seen time: one maintenance round, plus the
+/// same again for the proposal. If the session would expire sooner than that, the request waits for
+/// the commit.
 const NOTED_WITHIN_MS: u64 = 2_000;
 
-/// The actors of this node. Clones share them.
+/// A handle to this node's actors. Clones share the same actors.
 #[derive(Clone)]
 pub struct Actors {
     pub(super) shared: Arc<ActorContext>,
-    /// One for each thread of session actors.
+    /// One registry per session actor thread.
     registries: Arc<[Addr<Registry>]>,
     keeper: Arc<Addr<Maintenance>>,
 }
 
 impl Actors {
-    /// Starts the actors: an arbiter with a registry for each of `settings.workers`, and one for the
-    /// keeper. The caller replaces `keys` when the keyring changes. `ring` encrypts the private
-    /// keys that this node makes.
+    /// Starts the actors: one arbiter with a registry for each of `settings.workers`, and one
+    /// arbiter for the maintenance actor. The caller replaces `keys` whenever the keyring changes.
+    /// `ring` encrypts the private keys that this node generates.
     ///
     /// # Panics
-    /// When it is called outside an actix system, or the threads cannot be started.
+    /// If called outside an actix system, or if the threads cannot be started.
     #[must_use]
     pub fn start_up(
         proposer: impl Proposer,
@@ -96,7 +97,7 @@ impl Actors {
         }
     }
 
-    /// The periodic tasks that this node does not run.
+    /// The periodic tasks that are disabled on this node.
     #[must_use]
     pub fn disabled_tasks(&self) -> DisabledTasks {
         self.shared.settings.disabled_tasks
@@ -106,12 +107,12 @@ impl Actors {
         !self.disabled_tasks().contains(task)
     }
 
-    /// Changes a session. On this node, changes of one session run one after the other. `wish`
-    /// computes the change from the current record. If another node's change came first, `wish`
-    /// runs again, at most 64 times and for 10 s. After that the outcome is the refusal.
+    /// Updates a session. Updates to the same session run sequentially on this node. `wish`
+    /// computes the patch from the current record. If an update from another node is applied first,
+    /// `wish` runs again, up to 64 times within 10 s. After that, the outcome is the rejection.
     ///
     /// # Errors
-    /// The error of `wish`, or see [`ProposeError`].
+    /// The error that `wish` returns, or a [`ProposeError`].
     pub(crate) async fn patch<E: Send + 'static>(
         &self,
         session: &Arc<Session>,
@@ -133,18 +134,18 @@ impl Actors {
         }
     }
 
-    /// Makes a next key for the keyring that this node sees.
+    /// Generates a new next key for this node's view of the keyring.
     ///
     /// # Errors
-    /// When the node is shutting down.
+    /// If the node is shutting down.
     pub async fn successor(&self) -> Result<Successor, NotDone> {
         keys::successor(&*self.shared.proposer, self.shared.ring.clone()).await
     }
 
-    /// Makes a next key for an algorithm that the policy is about to use.
+    /// Generates a new next key for an algorithm that the policy is about to switch to.
     ///
     /// # Errors
-    /// As [`Actors::successor`].
+    /// Same as [`Actors::successor`].
     pub async fn successor_for(&self, alg: Alg) -> Result<Successor, NotDone> {
         let keyring = self.shared.proposer.view().read().keyring().clone();
         keys::successor_for(
@@ -156,13 +157,13 @@ impl Actors {
         .await
     }
 
-    /// Returns a JWT of a session that the caller found active at `now`. This is the JWT that the
-    /// caller holds (`held`), or else the current JWT of this node, if more than half of its
-    /// lifetime is left. Otherwise the node makes a new JWT, once for all callers that wait.
+    /// Returns a JWT for a session that the caller found active at `now`. It reuses the caller's
+    /// JWT (`held`), or otherwise this node's current JWT, if more than half of that JWT's lifetime
+    /// remains. If neither qualifies, the node signs one new JWT for all waiting callers.
     ///
-    /// The lifetime of a new JWT counts from `now`, even if this call runs much later. The node may
-    /// have been paused in between, and the session revoked in that time. If the lifetime counted
-    /// from the end of the pause, the JWT could outlive the record of that revocation.
+    /// A new JWT's lifetime is measured from `now`, even if this call runs much later. The node may
+    /// have been paused in between, and the session revoked during the pause. If the lifetime were
+    /// measured from the end of the pause, the JWT could outlive the revocation record.
     ///
     /// # Errors
     /// See [`ActError`].
@@ -186,7 +187,7 @@ impl Actors {
             });
         }
         if let Some(minted) = kept() {
-            // The JWT is valid whether or not the actor learns about it.
+            // The JWT is valid even if this message never reaches the actor.
             let _ = self.post(
                 session,
                 now,
@@ -211,9 +212,9 @@ impl Actors {
         minted.await.map_err(|_| NotDone::Overloaded("mailbox"))?
     }
 
-    /// Returns a JWT for `session` as the caller passes it. It may differ from the stored record,
-    /// for example in its factors. This is the JWT that the caller holds (`held`) if it still fits,
-    /// or else a new JWT for this caller only.
+    /// Returns a JWT for `session` exactly as passed in, bypassing the actor. The session may
+    /// differ from the stored record, for example in its factors. Reuses the caller's JWT (`held`)
+    /// if it is still suitable, and otherwise signs a new JWT for this caller only.
     ///
     /// # Errors
     /// See [`ActError`].
@@ -227,21 +228,20 @@ impl Actors {
         kept.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
     }
 
-    /// The JWT that this node last made for the session that started at `rev`, even if it has
-    /// expired. `None` if the session has no actor. Callers use it to recognise that JWT by its
-    /// bytes.
+    /// The last JWT that this node issued for the session that started at `rev`, even if it has
+    /// expired. `None` if the session has no actor. Callers use it to recognize that JWT by
+    /// comparing bytes.
     #[must_use]
     pub(crate) fn minted(&self, rev: LogIndex) -> Option<Minted> {
         self.shared.slots.get(rev)?.slot.minted()
     }
 
-    /// Notes that a session was seen at `now`. Returns at once, except near the session's idle
-    /// expiry: then it waits until the last-seen time is committed. Returns the session with its
-    /// new last-seen time, also if that is not committed yet.
+    /// Records that a session was used at `now`. This returns immediately unless the session is
+    /// close to its idle timeout, in which case it waits for the commit. The returned session has
+    /// the new last-seen time, even if that time has not been committed yet.
     ///
     /// # Errors
-    /// When the last-seen time had to be committed and was not, or the session ended in the
-    /// meantime.
+    /// If a required commit failed, or the session ended in the meantime.
     pub async fn seen(
         &self,
         session: &Arc<Session>,
@@ -272,15 +272,15 @@ impl Actors {
         ))
     }
 
-    /// Notes that an API key was used at `now`, unless its record has a recent time already. Never
-    /// waits.
+    /// Records that an API key was used at `now`, unless its last-used time is already recent.
+    /// Never blocks.
     pub(crate) fn key_used(&self, key: &ApiKey, now: Moment) {
         if uses::is_news(key.last_used_at, now) && self.runs(PeriodicTask::NoteApiKeys) {
             self.shared.uses.note(key.id, now);
         }
     }
 
-    /// Notes a call for the audit log. Never waits.
+    /// Queues a call for the audit log. Never blocks.
     pub fn audit(&self, kind: Audited, record: AuditRecord) {
         if !self.runs(PeriodicTask::Audit) {
             audit::dropped();
@@ -289,20 +289,20 @@ impl Actors {
         }
     }
 
-    /// Writes all noted calls to the audit log, before the node stops. Returns whether that
+    /// Flushes all queued calls to the audit log before the node stops. Returns whether the flush
     /// succeeded.
     pub async fn finish_audit(&self) -> bool {
         self.shared.audit.hurry();
         self.shared.audit.write(&*self.shared.proposer).await
     }
 
-    /// Completes with the first revocation after this call.
+    /// Resolves at the first revocation after this call.
     pub(crate) fn revoked(&self) -> impl Future<Output = ()> {
         self.shared.revoked.notified()
     }
 
-    /// Updates the actors after entries were applied. Never waits. The caller notifies the feed
-    /// first.
+    /// Notifies the actors of the events from newly applied entries. Never blocks. The caller
+    /// notifies the feed first.
     pub fn told(&self, events: &[Event]) {
         let slots = &self.shared.slots;
         for event in events {
@@ -312,8 +312,8 @@ impl Actors {
                 Event::SigningKeys | Event::Policy { .. } => slots.empty_all(),
                 Event::SigningKeysRewrapped | Event::ApiKeyRevoked(_) => {}
                 Event::ClockRecovered(_) => {
-                    // Setting the clock back ends every session, and the times that the actors hold
-                    // are wrong. The sweep finds an actor that starts at this moment.
+                    // Setting the clock back revokes every session and invalidates the timestamps
+                    // that the actors hold. The sweep catches any actor that is just starting.
                     slots.end_all();
                     self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
                 }
@@ -332,30 +332,30 @@ impl Actors {
         }
     }
 
-    /// A snapshot has replaced the state. All actors stop; they start again from the new state when
-    /// they are needed.
+    /// Stops all session actors after a snapshot has replaced the state. They restart from the new
+    /// state on demand.
     pub fn installed(&self) {
         self.shared.slots.end_all();
     }
 
-    /// Statistics about the actors.
+    /// Returns statistics about the actors.
     #[must_use]
     pub fn observe(&self) -> ActorsSeen {
         self.shared.counters.seen(self.shared.settings.live_max)
     }
 
-    /// How many JWTs this node has signed in the step of the activity that contains this moment.
+    /// The number of JWTs that this node signed during the activity interval that contains `at`.
     pub fn signed_in_step(&self, at: Moment) -> u64 {
         self.shared.signed.in_step(at)
     }
 
-    /// Starts a round of the keeper now, so that last-seen times are proposed before the node
-    /// stops.
+    /// Triggers a maintenance round immediately, so that pending last-seen times are proposed
+    /// before the node stops.
     pub fn hurry(&self) {
         let _ = self.keeper.try_send(keeper::KeeperRound);
     }
 
-    /// Runs a round of each registry, with `now` as the time.
+    /// Runs one round of each registry, using `now` as the time.
     #[cfg(test)]
     pub(super) fn registry_round(&self, now: Moment) -> impl Future<Output = ()> + use<> {
         let round = |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
@@ -363,14 +363,14 @@ impl Actors {
         async move { drop(asked.await.expect("the registries live")) }
     }
 
-    /// Runs a round of the keeper.
+    /// Runs one maintenance round.
     #[cfg(test)]
     pub(super) fn keeper_round(&self) -> impl Future<Output = ()> + use<> {
         let asked = self.keeper.send(keeper::KeeperRound);
         async move { asked.await.expect("the keeper lives") }
     }
 
-    /// Sends a job to the session's actor. If the actor does not run, the registry of its thread
+    /// Sends a job to the session's actor. If the actor is not running, the registry on its thread
     /// starts it.
     fn post(&self, session: &Session, now: Moment, job: SessionJob) -> Result<(), NotDone> {
         let (rev, posted) = (session.rev, Posted::new(&self.shared.counters));
@@ -381,7 +381,7 @@ impl Actors {
                 Some(PostedJob { job, posted }) => (job, posted),
             },
         };
-        // Session ids are random, so each thread gets the same share.
+        // Session IDs are random, so sessions are spread evenly across the threads.
         let thread = u128::from_be_bytes(session.id.0) % self.registries.len() as u128;
         self.registries[thread as usize]
             .try_send(Wake {
@@ -396,8 +396,8 @@ impl Actors {
             })
     }
 
-    /// Notes a last-seen time. Returns the time that the keeper knows now; `None` if the keeper's
-    /// mailbox is full.
+    /// Queues a last-seen time. Returns the latest time reported to the maintenance actor, or
+    /// `None` if that actor's mailbox is full.
     fn note_seen(&self, rev: LogIndex, at: Moment, interval_ms: u64) -> Option<Moment> {
         let live = self.shared.slots.get(rev);
         if let Some(live) = live
@@ -457,7 +457,7 @@ fn post_to(live: &Live, now: Moment, act: PostedJob) -> Result<Option<PostedJob>
     }
 }
 
-/// Starts an actor on its own arbiter. The mailbox is bounded from the first message on.
+/// Starts an actor on a dedicated arbiter. The mailbox limit applies from the very first message.
 fn start_actor<A: Actor<Context = Context<A>>>(
     mailbox_max: usize,
     make: impl FnOnce() -> A + Send + 'static,

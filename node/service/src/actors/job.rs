@@ -1,4 +1,4 @@
-//! The jobs of a session actor, and their message.
+//! The jobs that a session actor runs, and the message that carries them.
 
 use super::error::ActError;
 use super::seen::Posted;

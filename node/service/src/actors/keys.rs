@@ -1,4 +1,4 @@
-//! Makes the new key that a change of the keyring needs. `apply` decides what the change does.
+//! Generates the new key for a keyring change. `apply` determines the effect of the change.
 
 use super::proposer::Proposer;
 use curfew_consensus::propose::NotDone;

@@ -1,4 +1,4 @@
-//! Makes JWTs of a session, with or without an actor.
+//! Issues a session's JWTs, with or without an actor.
 
 use super::error::ActError;
 use super::seen::count;

@@ -1,18 +1,18 @@
-//! Session actors, their registries, and the keeper (G5, G7; ARCHITECTURE.md "Actors act, readers
-//! read").
+//! Session actors, their registries, and the maintenance actor (G5, G7; see the invariants in
+//! ARCHITECTURE.md).
 //!
-//! The session actors run on several threads, each with a registry. The session id chooses the
+//! Session actors run on several threads, each with its own registry. The session ID determines the
 //! thread.
 //!
-//! A session actor lives while its session is in use on this node. It owns the session's current
-//! JWT, makes it once for all callers that wait, and runs this node's changes of the session one
-//! after the other. Readers send no message to the actor: they read the JWT from a slot that the
-//! actor fills. The keeper records when sessions were seen, with one log entry a second for all of
-//! them. On the leader it also ends expired sessions and deletes old records.
+//! A session actor exists while its session is in use on this node. It owns the session's current
+//! JWT, signs it once for all waiting callers, and serializes this node's updates to the session.
+//! Readers don't send the actor a message; they read the JWT from a slot that the actor fills. The
+//! maintenance actor batches the last-seen times of all sessions into one log entry per second. On
+//! the leader, it also expires sessions and deletes old records.
 //!
-//! No guarantee depends on an actor: Raft orders the writes, and an operation that finds no actor
-//! runs without one. This module knows nothing of HTTP. Mailboxes are bounded, and a caller learns
-//! when its message does not fit. `do_send` ignores the bound, so it is banned.
+//! No guarantee depends on an actor, because Raft orders the writes and an operation that cannot
+//! get an actor runs without one. This module is independent of HTTP. Mailboxes are bounded, and
+//! the caller gets an error if a mailbox is full. `do_send` is banned because it ignores the bound.
 
 mod audit;
 mod error;

@@ -1,4 +1,4 @@
-//! What the actors need of the cluster: proposing commands, and reading time and state.
+//! The actors' interface to the cluster: proposing commands, and reading the time and the state.
 
 use curfew_consensus::propose::{Done, ProposeError};
 use curfew_consensus::raft::Cluster;

@@ -1,5 +1,4 @@
-//! A registry starts the session actors of its thread, limits how many there are, and stops those
-//! whose session is not in use.
+//! A registry starts the session actors on its thread, limits their number, and stops idle ones.
 
 use super::job::{PostedJob, SessionJob};
 use super::mint::mint;

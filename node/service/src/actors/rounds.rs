@@ -1,4 +1,4 @@
-//! Periodic work of an actor. It waits with `clock::wait`, not with actix's own timers.
+//! Schedules an actor's periodic work, using `clock::wait` instead of actix timers.
 
 use actix::{Actor, ActorStreamExt, AsyncContext, Context};
 use curfew_platform::clock::wait;

@@ -1,5 +1,5 @@
-//! The session actor owns its session's current JWT, and runs this node's changes of the session
-//! one after the other.
+//! The session actor, which owns a session's current JWT and serializes this node's updates to that
+//! session.
 
 use super::job::{PostedJob, SessionJob};
 use super::mint::{mint_into, serving};
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The most changes of one session that may wait. Further ones are refused.
+/// The maximum number of queued updates per session. Any more are rejected.
 const TURNS_MAX: usize = 64;
 
 /// The actor of one session in use on this node. It lives as long as its address is among the

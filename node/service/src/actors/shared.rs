@@ -1,4 +1,4 @@
-//! What all actors of a node share, and their limits.
+//! The context and limits shared by all actors on a node.
 
 use super::audit::AuditQueue;
 use super::proposer::Proposer;
@@ -37,8 +37,8 @@ pub(super) struct ActorContext {
     /// Encrypts the private keys that this node makes.
     pub(super) ring: Arc<SecretRing>,
     pub(super) settings: ActorSettings,
-    /// Whether the registries and the keeper run their rounds by a timer. Tests start the rounds
-    /// themselves.
+    /// Whether a timer drives the rounds of the registries and the maintenance actor. Tests trigger
+    /// the rounds manually.
     pub(super) rounds: bool,
     pub(super) slots: Slots,
     pub(super) counters: Arc<Counters>,

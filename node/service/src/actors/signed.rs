@@ -1,4 +1,4 @@
-//! How many JWTs this node has signed in each step of the last hour.
+//! Counts the JWTs that this node signed in each interval of the last hour.
 
 use curfew_model::domain::Moment;
 use curfew_state::{ACTIVITY_STEP_MS, ACTIVITY_STEPS};

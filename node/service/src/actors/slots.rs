@@ -1,5 +1,5 @@
-//! Slots with the current JWT of each session that has an actor. Readers take the JWT from here,
-//! and need no message to the actor.
+//! Slots that hold the current JWT of each session that has an actor. Readers get the JWT from the
+//! slot without sending the actor a message.
 
 use super::job::PostedJob;
 use super::seen::{Counters, count};
@@ -20,7 +20,7 @@ const SHARDS: u64 = 64;
 pub(super) struct JwtSlot {
     minted: ArcSwapOption<Minted>,
     last_used: AtomicU64,
-    /// The last-seen time that the keeper knows.
+    /// The last-seen time most recently reported to the maintenance actor.
     noted: AtomicU64,
     /// Changes of the session that run or wait.
     pub(super) turns: AtomicUsize,
@@ -69,8 +69,8 @@ impl JwtSlot {
         Moment(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Whether the caller must report this last-seen time to the keeper. If so, the slot counts it
-    /// as reported.
+    /// Whether the caller must report this last-seen time to the maintenance actor. If so, the slot
+    /// marks it as reported.
     pub(super) fn to_note(&self, now: Moment, interval_ms: u64) -> bool {
         let noted = self.noted.load(Ordering::Relaxed);
         let due = now.ms_since(Moment(noted)) >= interval_ms;
@@ -80,12 +80,12 @@ impl JwtSlot {
             .is_ok()
     }
 
-    /// The last-seen time that the keeper knows; 0 if there is none.
+    /// The last-seen time most recently reported to the maintenance actor, or 0 if there is none.
     pub(super) fn noted(&self) -> Moment {
         Moment(self.noted.load(Ordering::Relaxed))
     }
 
-    /// The report to the keeper failed, so the next one must be sent.
+    /// Records that the report to the maintenance actor failed, so that the next one is sent.
     pub(super) fn not_noted(&self) {
         self.noted.store(0, Ordering::Relaxed);
     }

@@ -1,5 +1,5 @@
-//! A turn is one change of a session: computed from the current record, and proposed. This node's
-//! other changes of the session wait until it has ended.
+//! A queued update to a session, which is computed from the current record and then proposed. This
+//! node's other updates to the session wait until it completes.
 
 use super::proposer::Proposer;
 use curfew_consensus::propose::{Done, ProposeError};

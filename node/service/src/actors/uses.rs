@@ -1,4 +1,4 @@
-//! The API keys that were used on this node and not reported yet.
+//! API key uses on this node that have not been reported yet.
 
 use curfew_model::command::NoteApiKeys;
 use curfew_model::domain::{ApiKeyId, Moment};

@@ -1,7 +1,8 @@
-//! Why a call failed, for all protocols. Only this module knows which status and code each cause has.
+//! Protocol-independent errors. This is the only module that maps a cause to its status and code.
 //!
-//! [`Kind::OutcomeUnknown`] means that a write may have been done; every other kind, that it was not.
-//! Only the logout of a provider is tried again after an error: it is idempotent, and must not be lost.
+//! [`Kind::OutcomeUnknown`] means that a write may have been applied; every other kind means that
+//! it was not. Only an identity provider's logout is retried after an error, because it is
+//! idempotent and must not be lost.
 
 pub mod document;
 pub mod problems;
@@ -30,9 +31,9 @@ kinds! {
     InvalidRequest = 400 "invalid_request" "The request is malformed";
     /// The body is not a valid JSON object.
     InvalidJson = 400 "invalid_json" "The body is not a well-formed JSON object";
-    /// A member of the body, a parameter or a part of the path has an invalid value.
+    /// A body field, a parameter, or a path segment has an invalid value.
     InvalidField = 400 "invalid_field" "A value is not allowed";
-    /// A member or parameter that this release does not know.
+    /// This release does not recognize a field or parameter.
     UnknownField = 400 "unknown_field" "Unknown field or parameter";
     /// The query string contains a credential. Logs and proxies store query strings.
     CredentialInQuery = 400 "credential_in_query" "The query string contains a credential";
@@ -72,7 +73,7 @@ kinds! {
     NoRoute = 404 "not_found" "There is no such resource";
     /// No stored session has the id in the path.
     UnknownSession = 404 "session_not_found" "No such session";
-    /// No data is stored beside the session, or the session has ended.
+    /// The session has no data, or it has ended.
     NoData = 404 "data_not_found" "The session has no data";
     /// The subscriber is not connected to this node.
     UnknownSubscriber = 404 "subscriber_not_found" "No such subscriber on this node";
@@ -129,7 +130,7 @@ kinds! {
     TooManyStreams = 429 "too_many_streams" "The API key has too many streams on this node";
     /// A bug of this node.
     Internal = 500 "internal" "The node encountered an internal error";
-    /// Certainly not done: no leader could be reached.
+    /// Definitely not applied: no leader could be reached.
     NoLeader = 503 "no_leader" "The cluster has no leader";
     /// The node belongs to no cluster yet.
     NotFormed = 503 "not_formed" "The node does not belong to a cluster yet";
@@ -141,13 +142,13 @@ kinds! {
     LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not have been stored";
     /// The node cannot prove that its state is recent enough.
     NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
-    /// Certainly not done: a limit of the node or the cluster is reached.
+    /// Definitely not applied: a node or cluster limit has been reached.
     Overloaded = 503 "overloaded" "A node or cluster limit has been reached";
-    /// Certainly not done: the disk is full.
+    /// Definitely not applied: the disk is full.
     DiskFull = 503 "disk_full" "The disk is full";
-    /// Certainly not done: the node is shutting down.
+    /// Definitely not applied: the node is shutting down.
     Draining = 503 "draining" "The node is shutting down";
-    /// The request may or may not have been done.
+    /// The request may or may not have been applied.
     OutcomeUnknown = 504 "outcome_unknown" "The outcome is unknown";
 }
 

@@ -1,7 +1,7 @@
-//! Turns the errors of other modules into [`Problem`]s. Each says whether the request was certainly
-//! not done, or whether its outcome is unknown (G7).
+//! Converts the errors of other modules into [`Problem`]s. Each one states whether the request was
+//! definitely not applied or its outcome is unknown (G7).
 //!
-//! This module chooses the [`Kind`]. Only `error` knows the HTTP status of a kind.
+//! This module chooses the [`Kind`]. Only `error` maps a kind to its HTTP status.
 
 use crate::actors::ActError;
 use crate::error::{Kind, Problem, RefusedBy};
@@ -201,8 +201,8 @@ impl From<ActError> for Problem {
     }
 }
 
-/// The error when a write is applied, but no JWT could be made. It must not look as if nothing was
-/// done.
+/// The error for a write that was applied when the JWT could not be issued afterward. It must not
+/// suggest that no changes were made.
 pub(crate) fn after_done(done: &str, error: ActError) -> Problem {
     let problem = Problem::from(error);
     let cause = cause_in(&problem);
@@ -214,8 +214,8 @@ pub(crate) fn after_done(done: &str, error: ActError) -> Problem {
     )
 }
 
-/// The cause in an error text: the part before the first semicolon. An error about a larger request
-/// uses it without the rest, which may say that nothing was done.
+/// Extracts the cause from an error message, which is the part before the first semicolon. An error
+/// about a larger request omits the rest, which may state that no changes were made.
 pub fn cause_in(problem: &Problem) -> &str {
     problem.detail().split("; ").next().unwrap_or_default()
 }
@@ -376,7 +376,7 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
             Kind::Overloaded,
             "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
-        // Clients compare these two texts with those of Redis.
+        // Clients compare these two messages with the ones that Redis returns.
         Refusal::NoCounter(CounterFault::NoInteger(())) => {
             Problem::field("value is not an integer or out of range")
         }
@@ -520,8 +520,8 @@ pub(crate) fn other_body() -> Problem {
     )
 }
 
-/// The error when a write was already done under its `Idempotency-Key`, but its response cannot be
-/// replayed at present.
+/// The error for a write that was already applied under its `Idempotency-Key`, but whose response
+/// cannot currently be replayed.
 pub(crate) fn done_before() -> Problem {
     Problem::new(
         Kind::OutcomeUnknown,

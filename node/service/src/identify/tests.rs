@@ -1,4 +1,4 @@
-//! Which API keys are accepted.
+//! Tests of API key validation.
 
 use super::*;
 use crate::scope::{ApiScope, ApiScopes};

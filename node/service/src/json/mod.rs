@@ -1,8 +1,8 @@
-//! Reads JSON bodies strictly: a member that is unknown, repeated or of the wrong type is refused
-//! by name.
+//! Parses JSON bodies strictly. An unknown, duplicate, or mistyped field is rejected by name.
 //!
-//! This module limits the nesting depth; `request/body.rs` limits the size and the time. An integer
-//! is kept exactly, or refused. This module does not know what the members mean.
+//! This module limits the nesting depth, while `http/src/request/body.rs` limits the size and the
+//! time. Integers are either preserved exactly or rejected. This module does not interpret the
+//! fields.
 
 mod numbers;
 mod text;

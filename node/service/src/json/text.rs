@@ -1,16 +1,16 @@
-//! Texts from a caller, as errors and logs may repeat them.
+//! Sanitizes caller-supplied strings so that errors and logs can quote them.
 
 use curfew_consensus::raft::INVITATION_PREFIX;
 use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_model::domain::SESSION_TOKEN_PREFIX;
 use serde_path_to_error::Segment;
 
-/// Whether a text looks like a JWT.
+/// Whether a string looks like a JWT.
 pub fn is_jwt(text: &str) -> bool {
     text.starts_with("eyJ") && text.matches('.').count() == 2
 }
 
-/// Whether a text from a caller looks like a credential, or contains one.
+/// Whether a caller-supplied string looks like a credential or contains one.
 pub fn holds_credential(text: &str) -> bool {
     let ours = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, INVITATION_PREFIX]
         .iter()

@@ -1,7 +1,7 @@
-//! Reads the members of a JSON object into the fields of a request type.
+//! Deserializes a JSON object into a request type.
 //!
-//! An error names the place of the wrong member, such as `factors[0].method`. It never repeats a
-//! string value of the caller.
+//! An error includes the path of the invalid field, such as `factors[0].method`. It never quotes a
+//! string value from the caller.
 
 use super::text::path_text;
 use crate::error::{Kind, Problem};

@@ -1,5 +1,5 @@
-//! Which addresses a node may call. The client connects to exactly those that the resolver here
-//! returns, so a name cannot change its address between the check and the call.
+//! Restricts the addresses that a node may call. The client connects only to the addresses that
+//! this resolver returns, so a hostname cannot resolve differently between the check and the call.
 
 use super::error::CallError;
 use super::network::IpNetwork;

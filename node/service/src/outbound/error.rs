@@ -1,4 +1,4 @@
-//! The errors of calls to other servers, and the bounds that they name.
+//! Errors from outbound requests, and the limits that they refer to.
 
 /// The longest URL, bytes.
 pub(super) const URL_MAX_BYTES: usize = 2_048;

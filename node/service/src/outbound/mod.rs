@@ -1,8 +1,9 @@
-//! The one HTTP client with which a node calls providers and the receivers of webhooks.
+//! The HTTP client that a node uses for all requests to identity providers and webhook receivers.
 //!
-//! An API key chooses these URLs, and must not reach internal services through them. So the client
-//! connects only to addresses that `addresses.rs` allows, uses no proxy, and follows no redirect. Its
-//! errors have no part of a response but the status.
+//! The holder of an API key chooses these URLs and must not be able to reach internal services
+//! through them. The client therefore connects only to addresses that `addresses.rs` allows, and
+//! does not use a proxy or follow redirects. Its errors contain no part of a response except the
+//! status.
 
 mod addresses;
 mod error;

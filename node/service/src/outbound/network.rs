@@ -1,4 +1,4 @@
-//! IP networks, as settings name them.
+//! IP networks as written in the configuration.
 
 use curfew_model::domain::InvalidText;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

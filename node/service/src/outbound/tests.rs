@@ -1,4 +1,5 @@
-//! Names resolve by a list, and only servers of these tests on loopback get a connection.
+//! In these tests, hostnames resolve from a fixed list, and connections go only to the tests' own
+//! loopback servers.
 
 use super::*;
 use futures::FutureExt as _;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-/// A client for which each look-up finds the next of these addresses, and then always the last.
+/// A client whose lookups return these addresses in order, and then keep returning the last one.
 fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
     let rules = OutboundRules {
         allow_networks: listed.iter().map(|it| it.parse().unwrap()).collect(),

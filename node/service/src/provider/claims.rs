@@ -1,4 +1,5 @@
-//! Judges the claims of a provider's tokens. Pure functions. An error has no text of the token.
+//! Pure functions that validate the claims in an identity provider's tokens. Errors never quote the
+//! token.
 
 use crate::audit::open;
 use crate::error::Problem;

@@ -1,4 +1,5 @@
-//! Decides when a node fetches the keys of a provider. Providers of one issuer share them.
+//! Decides when a node fetches an identity provider's keys. Providers with the same issuer share
+//! keys.
 
 use crate::node::Service;
 use crate::provider_keys::{KeySet, KeySource, Signature, SignatureCheck, TokenKind, lock};

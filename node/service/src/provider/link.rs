@@ -1,5 +1,5 @@
-//! Makes the link for an ID token. The application has checked the signature, so a login does not wait
-//! for the provider's keys. The link has only hashes, never the token.
+//! Creates the link for an ID token. The application has already verified the signature, so a login
+//! does not wait for the provider's keys. The link contains only hashes, never the token.
 
 use super::claims::{id, is_for, time};
 use crate::call::ServiceCall;
@@ -96,7 +96,7 @@ pub(crate) fn stored_login(
     Some(login)
 }
 
-/// These issuers have no back channel, so no provider can mend their logins.
+/// These issuers do not support back-channel logout, so adding a provider for them would not help.
 const SILENT_ISSUERS: [&str; 4] = [
     "https://accounts.google.com",
     "https://appleid.apple.com",
@@ -113,8 +113,8 @@ pub struct UnlinkedToken {
     pub path: Option<String>,
 }
 
-/// A visitor can put a token into a session, and an operator will see these texts in a command. So they
-/// must be plain.
+/// A visitor can put a token into a session, and an operator will see these strings in a suggested
+/// command, so they must not contain special characters.
 pub(crate) fn unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
     let read = |text: String, path| {
         let jwt = ForeignJwt::decode(&text).ok()?;

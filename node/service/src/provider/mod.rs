@@ -1,4 +1,5 @@
-//! Login providers: links a session to its ID token, and ends it when the provider reports a logout.
+//! Identity providers: links a session to its ID token, and revokes the session when the provider
+//! reports a logout.
 
 mod claims;
 pub mod keys;

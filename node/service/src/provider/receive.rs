@@ -1,8 +1,9 @@
-//! Receives the tokens that a provider pushes, and ends the sessions.
+//! Receives the tokens that an identity provider pushes, and revokes the matching sessions.
 //!
-//! Most providers send a logout once, and wait for seconds. So the work runs in a task that outlasts
-//! the request and an election. Anybody can send a token: one without the provider's signature causes
-//! no log entry, unless it is the very first. Nor does a replay.
+//! Most providers send a logout only once and wait just a few seconds, so the work runs in a task
+//! that outlives the request and survives a leader election. Because anyone can send a token, a
+//! token without the provider's signature does not create a log entry unless it is the very first
+//! one. A replayed token does not create one either.
 
 use super::claims::{self, ReportedLogout, invalid, refused};
 use super::unfinished::UnfinishedLogouts;
@@ -244,7 +245,8 @@ impl Service {
             .map(|()| None)
     }
 
-    /// Responds at once if the keys cannot be fetched now, but goes on: the provider may have a new key.
+    /// If the keys cannot be fetched now, responds immediately but keeps trying, because the
+    /// provider may have a new key.
     async fn must_be_signed(
         &self,
         added: &AddedProvider,

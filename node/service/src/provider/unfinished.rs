@@ -1,4 +1,4 @@
-//! Logs the logouts that a node gives up, so that an operator can end their sessions.
+//! Logs the logouts that a node abandons, so that an operator can revoke their sessions.
 
 use super::claims::ReportedLogout;
 use crate::node::Service;

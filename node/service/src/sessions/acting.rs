@@ -1,4 +1,4 @@
-//! Finds the staff member who starts a session as a user, to see what the user sees.
+//! Identifies the staff member who is starting an impersonation session.
 
 use crate::actors::Audited;
 use crate::audit::open;

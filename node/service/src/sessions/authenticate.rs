@@ -1,4 +1,5 @@
-//! Authenticates a credential: whether its session is active, and a JWT if so.
+//! Authenticates a session token or JWT: checks that its session is active, records the use, and
+//! returns a current JWT.
 
 use super::fields::above_cap;
 use crate::actors::ActError;
@@ -18,7 +19,7 @@ use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
 use curfew_state::SessionData;
 use std::sync::Arc;
 
-/// The credential to check, and further requirements.
+/// A validated request: the credential to check and any additional requirements.
 pub struct CheckedAuthenticate {
     pub credential: SessionCredential,
     pub level: ReadConsistency,
@@ -27,29 +28,29 @@ pub struct CheckedAuthenticate {
     pub with_data: bool,
 }
 
-/// A session whose credential is good.
+/// The result of a successful authentication.
 pub struct Authenticated {
     pub session: Arc<Session>,
-    /// `None`: the visitor has not logged in.
+    /// `None` for an anonymous session.
     pub minted: Option<Minted>,
     pub data: Option<SessionData>,
-    /// Until when the credential is valid, if its session stays active.
+    /// When the credential expires, assuming that its session stays active.
     pub until: Moment,
     pub extended: Option<Extended>,
 }
 
-/// The index at which a session was extended, and whether an earlier call with the same idempotency
-/// key did it.
+/// The log index at which a session was extended, and whether the extension came from an earlier
+/// call with the same idempotency key.
 pub struct Extended {
     pub index: LogIndex,
     pub is_repeated: bool,
 }
 
 impl ServiceCall<'_> {
-    /// Checks a credential, notes that its session was seen, and gets a JWT.
+    /// Validates a credential, records that its session was used, and returns a JWT.
     ///
     /// # Errors
-    /// Why the credential is refused, or that this node cannot decide.
+    /// If the credential is rejected, or this node cannot determine whether it is valid.
     pub async fn authenticate(self, asked: &CheckedAuthenticate) -> Result<Authenticated, Problem> {
         self.caller.need(ApiScope::SessionsRead)?;
         if asked.extend_ms.is_some() {
@@ -84,7 +85,7 @@ impl ServiceCall<'_> {
             })
         });
         match served {
-            // The session ended after it was checked. A second check reports how.
+            // The session ended after it was checked. Check again to report why it ended.
             Err(ActError::Ended) => Err(check()
                 .await
                 .err()
@@ -93,10 +94,11 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Finds the active login of a credential, and neither exchanges a JWT nor extends the session.
+    /// Finds the active user session of a credential, without refreshing the JWT or extending the
+    /// session.
     ///
     /// # Errors
-    /// As [`Self::authenticate`]. An expired JWT and the session of a visitor are refused too.
+    /// Same as [`Self::authenticate`]. Expired JWTs and anonymous sessions are also rejected.
     pub async fn check_login(
         self,
         access: Access,
@@ -110,8 +112,8 @@ impl ServiceCall<'_> {
             .ok_or_else(unknown)
     }
 
-    /// Extends a session, once for each idempotency key. A retry presents its credential and is
-    /// checked like any other call: only the extension is not repeated.
+    /// Extends a session at most once per idempotency key. A retry's credential is still validated
+    /// like that of any other call; only the extension is not repeated.
     async fn extend(
         self,
         session_id: SessionId,
@@ -141,7 +143,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The data beside a session that is still active.
+/// Returns the data attached to a session, provided that the session is still active.
 fn data_of(service: &Service, session: &Session) -> Result<Option<SessionData>, ActError> {
     let (state, now) = (service.cluster.view().read(), service.cluster.now());
     let is_active = state
@@ -150,14 +152,15 @@ fn data_of(service: &Service, session: &Session) -> Result<Option<SessionData>, 
     if is_active {
         Ok(state.data(session.rev))
     } else {
-        // Its data was deleted, and must not look as if there had never been any.
+        // The data was deleted when the session ended. Returning `None` would wrongly suggest that
+        // the session never had any.
         Err(ActError::Ended)
     }
 }
 
-/// Records that the session was seen, and gets its JWT, if it has a user. The lifetime of the JWT
-/// counts from the moment at which the session was found active. The session and the JWT show only
-/// the factors that the credential stands for.
+/// Records that the session was used and, unless it is anonymous, returns its JWT. The JWT's
+/// lifetime is measured from the time the session was found to be active. The returned session and
+/// JWT include only the factors that the presented credential is entitled to.
 async fn serve(
     service: &Service,
     accepted: AcceptedSession,
@@ -193,7 +196,8 @@ async fn serve(
     }
 }
 
-/// The JWT that the caller sent. It is returned unchanged if enough of its lifetime is left.
+/// The JWT that the caller presented, if any. The caller gets it back unchanged if enough of its
+/// lifetime remains.
 fn held_jwt<'a>(
     credential: &'a SessionCredential,
     presented: &'a VerifiedCredential,
@@ -204,8 +208,8 @@ fn held_jwt<'a>(
     }
 }
 
-/// The error when the extension was refused. The request presents a credential, so an unknown or
-/// ended session is 401.
+/// The error for a rejected extension. Because the request presents a credential, an unknown or
+/// ended session returns 401.
 fn refused_credential(refusal: Refusal, now: Moment) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(

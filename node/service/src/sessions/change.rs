@@ -1,5 +1,5 @@
-//! Changes a session: merge patches for its attributes and claims (RFC 7396), and a new factor. A
-//! change that applies at once also ends the JWTs from before it.
+//! Updates a session by applying merge patches (RFC 7396) to its attributes and claims, or by
+//! adding a factor. An update that applies immediately also invalidates the session's earlier JWTs.
 
 use super::fields;
 use super::start::{REV_MAX, StartRules, must_fit, must_hold_data};

@@ -1,4 +1,4 @@
-//! The data beside a session, by the id of the session.
+//! Reads and writes the data attached to a session, by session ID.
 
 use super::change::must_be_changeable;
 use super::versions::Expected;
@@ -11,7 +11,7 @@ use curfew_model::domain::{Blob, Moment, SessionId, SessionStatus};
 use curfew_state::{SessionData, State};
 
 impl ServiceCall<'_> {
-    /// The data beside an active session.
+    /// Returns the data attached to an active session.
     ///
     /// # Errors
     /// [`Kind::UnknownSession`] or [`Kind::NoData`].
@@ -26,10 +26,10 @@ impl ServiceCall<'_> {
             .ok_or_else(|| Problem::new(Kind::NoData, "the session has no data"))
     }
 
-    /// Replaces the data. The count of the result is its new version.
+    /// Replaces the data. The result's count is the new version.
     ///
     /// # Errors
-    /// When the session has ended, or its data has another version than the caller expects.
+    /// If the session has ended, or its data is not at the expected version.
     pub async fn store_data(
         self,
         id: SessionId,
@@ -67,7 +67,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error when the data has another version than the caller expects. Without data, that is 0.
+/// The error for data that is not at the expected version. A session without data is at version 0.
 fn mismatch(expected: &Expected, version: u64) -> Problem {
     if version == 0 {
         let detail = "the session has no data; send If-None-Match: * to create it";

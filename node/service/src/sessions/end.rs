@@ -1,4 +1,4 @@
-//! Ends sessions, selected by id, credential, user, application or start time.
+//! Revokes sessions, selected by ID, credential, user, application, or start time.
 
 use super::search::{Search, UserFilter};
 use super::versions::Expected;
@@ -19,11 +19,11 @@ use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus, 
 use curfew_state::State;
 use std::sync::Arc;
 
-/// The sessions to end.
+/// The sessions to revoke.
 #[derive(Debug)]
 pub enum RevokeTarget {
     Id(SessionId),
-    /// The same, if the session has one of these versions.
+    /// The session with this ID, but only if it is at one of the expected versions.
     Version(SessionId, Expected),
     Token(TokenHash),
     Jwt(String),
@@ -32,14 +32,16 @@ pub enum RevokeTarget {
     Application(String),
 }
 
-/// How a target reaches the log.
+/// How a revocation is written to the log: as a single entry, or as a search that lists the
+/// matching sessions in several entries.
 enum RevokePlan<'a> {
     Entry(Selector),
     Search(Search<'a>),
 }
 
 impl ServiceCall<'_> {
-    /// Checks the scopes that a revocation needs. A user's own session needs none.
+    /// Checks that the caller has the scopes that a revocation requires. Users need no scope to
+    /// revoke their own sessions.
     ///
     /// # Errors
     /// [`Kind::InsufficientScope`].
@@ -50,7 +52,7 @@ impl ServiceCall<'_> {
         }
         match target {
             RevokeTarget::Application(name) if name == self.caller.application() => Ok(()),
-            // These end the sessions of others' users.
+            // These targets can revoke the sessions of other applications' users.
             RevokeTarget::Application(_) | RevokeTarget::IssuedBefore(_) => {
                 self.caller.need(ApiScope::AdminWrite)
             }
@@ -58,11 +60,12 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Ends sessions. With `confirms`, the result has a place for its confirmation. A revocation that
-    /// ends no session is confirmed too: the session may have been revoked a moment before.
+    /// Revokes sessions. If `confirms` is set, the result holds a reserved slot for the
+    /// confirmation. A revocation that matches no session is confirmed too, because the session may
+    /// have been revoked just before.
     ///
     /// # Errors
-    /// When nothing was ended, or the outcome is unknown.
+    /// If nothing was revoked, or the outcome is unknown.
     pub async fn end(
         self,
         target: &RevokeTarget,
@@ -84,10 +87,10 @@ impl ServiceCall<'_> {
         Ok(written.confirmed_in(place))
     }
 
-    /// Counts what [`Self::end`] would end, and ends nothing.
+    /// Counts the sessions that [`Self::end`] would revoke, without revoking them.
     ///
     /// # Errors
-    /// As [`Self::end`].
+    /// Same as [`Self::end`].
     pub async fn count_revocable(
         self,
         target: &RevokeTarget,
@@ -107,11 +110,11 @@ impl ServiceCall<'_> {
         counted.await
     }
 
-    /// Ends the session of a credential for an OAuth client. Returns `None` if the credential is
-    /// unknown or not valid any more.
+    /// Revokes the session of a credential on behalf of an OAuth client. Returns `None` if the
+    /// credential is unknown or no longer valid.
     ///
     /// # Errors
-    /// [`Kind::ForeignToken`], or as [`Self::end`].
+    /// [`Kind::ForeignToken`], or the same as [`Self::end`].
     pub async fn end_credential(self, text: &str) -> Result<Option<AppliedWrite>, Problem> {
         self.caller.need(ApiScope::SessionsRevoke)?;
         let Some(found) = self.session_of_credential(text).await? else {
@@ -134,7 +137,8 @@ impl ServiceCall<'_> {
         Ok(Some(written.with_session(found, Moment::default())))
     }
 
-    /// The session of a credential, active or not, as of all writes that were acknowledged before.
+    /// Finds a credential's session, whether active or ended. This is a strict read, so it reflects
+    /// every previously acknowledged write.
     async fn session_of_credential(self, text: &str) -> Result<Option<FoundSession>, Problem> {
         let presented = async { SessionCredential::read(text)?.open(self.service).await };
         let presented = match presented.await {
@@ -173,7 +177,7 @@ impl ServiceCall<'_> {
                     .await?
             }
             RevokeTarget::Token(token) if self.caller.own_sessions_only().is_some() => {
-                // Another session may have started under the token a moment ago.
+                // Another node may have just created a new session with this token.
                 self.catch_up().await?;
                 self.if_own(self.state().session_by_token(token))
             }
@@ -182,9 +186,10 @@ impl ServiceCall<'_> {
         Ok(RevokePlan::Entry(selector))
     }
 
-    /// Whether the sessions of a user must be ended one by one. A revocation with the scope `user`
-    /// ends the JWTs with this user id in all applications, and above [`LISTED_MAX`] sessions the feed
-    /// could not hide the user from them.
+    /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A
+    /// revocation with the scope `user` rejects JWTs with this user ID in every application, and
+    /// with more than [`LISTED_MAX`] sessions, the feed could not hide the user from other
+    /// applications.
     fn must_list(self, user: &UserSelector) -> bool {
         let (now, state) = (self.now(), self.state());
         self.caller.own_sessions_only().is_some()
@@ -197,13 +202,13 @@ impl ServiceCall<'_> {
             return Ok(Selector::SessionId(id));
         }
         if self.state().session(&id).is_none() {
-            // Another node may have started the session a moment ago.
+            // Another node may have just created the session.
             self.catch_up().await?;
         }
         Ok(self.if_own(self.state().session(&id)))
     }
 
-    /// Selects a session of the caller. For any other, the result is that of an unknown session.
+    /// Selects the session if the caller may act on it. Any other session is treated as unknown.
     fn if_own(self, session: Option<Arc<Session>>) -> Selector {
         match session.filter(|session| self.caller.may_act_on(Access::Sessions, session)) {
             Some(session) => Selector::SessionId(session.id),
@@ -211,7 +216,7 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Selects a session in its current version in the cluster, if the caller allows that one.
+    /// Selects a session at its current version in the cluster, if the caller expects that version.
     async fn version(self, id: SessionId, expected: &Expected) -> Result<Selector, Problem> {
         self.catch_up().await?;
         let found = self.own_by_id(&self.state(), id, self.now());
@@ -228,8 +233,8 @@ impl ServiceCall<'_> {
     }
 }
 
-/// Here a JWT only selects a session. So an invalid one is a wrong value, not a failed
-/// authentication.
+/// Here a JWT only selects a session, so an invalid JWT is reported as an invalid field rather than
+/// as an authentication failure.
 fn as_field(problem: &Problem) -> Problem {
     match problem.kind() {
         Kind::TokenInvalid => Problem::field(format!("session_jwt: {}", problem.detail())),
@@ -238,7 +243,7 @@ fn as_field(problem: &Problem) -> Problem {
 }
 
 impl RevokeTarget {
-    /// What the audit log shows. A credential is replaced by the id of its session.
+    /// Describes the target for the audit log. A credential is replaced with its session's ID.
     pub fn shown(&self, state: &State) -> String {
         let id = match self {
             Self::Id(id) | Self::Version(id, _) => Some(*id),

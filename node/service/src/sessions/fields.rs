@@ -1,4 +1,4 @@
-//! The attributes and the claims of a session: their bounds, and how a patch changes them.
+//! Validates and patches a session's attributes and claims.
 
 use crate::error::{Kind, Problem};
 use crate::json;

@@ -1,4 +1,4 @@
-//! Starts, authenticates, changes and ends sessions.
+//! Creates, authenticates, updates, and revokes sessions.
 
 pub mod acting;
 pub mod authenticate;

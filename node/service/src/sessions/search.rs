@@ -175,10 +175,10 @@ impl Search<'_> {
 }
 
 impl ServiceCall<'_> {
-    /// How many active sessions an application has. This visits all sessions.
+    /// Counts an application's active sessions. This iterates over all sessions.
     ///
     /// # Errors
-    /// When the caller is no operator, or no majority answers.
+    /// If the caller is not an operator, or a quorum does not respond.
     pub async fn count_of_application(self, name: &str) -> Result<u64, Problem> {
         self.caller.need(ApiScope::AdminWrite)?;
         Ok(Search::Application(name).count(self).await?.0)

@@ -1,4 +1,5 @@
-//! Starts a session.
+//! Creates a session at login: validates the request, proposes the `Start` command, and issues the
+//! session's first JWT.
 
 use super::acting::NewActor;
 use super::end::RevokeTarget;
@@ -20,40 +21,41 @@ use curfew_platform::dice;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The largest start index that a JWT can carry exactly; no log reaches it. Used to check whether
-/// the JWTs of a session fit, before the session has an index.
+/// The largest start index that a JWT can represent exactly. No log reaches it, so it serves as the
+/// worst case when checking the JWT size of a session that has no index yet.
 pub(crate) const REV_MAX: u64 = (1 << 53) - 1;
 
-/// A session to start. Each member is within its bounds.
+/// A session to create. The caller has already checked each field against its limits.
 pub struct NewSession {
-    /// `None`: the visitor has not logged in.
+    /// `None` for an anonymous session.
     pub user_id: Option<String>,
-    /// The token that the application has chosen; `None`: Curfew makes one.
+    /// The token that the application supplied. If `None`, Curfew generates one.
     pub own_token: Option<TokenHash>,
-    /// The token of the visitor who logs in.
+    /// The token of the anonymous session that this login continues.
     pub visitor: Option<TokenHash>,
     /// The token of the session that this login replaces.
     pub earlier: Option<TokenHash>,
-    /// The ID token of the login at a provider.
+    /// The ID token of the user's login at an identity provider.
     pub id_token: Option<String>,
-    /// The data beside the session.
+    /// The data to attach to the session.
     pub data: Option<Blob>,
-    /// `None`: the policy's default when the session starts.
+    /// If `None`, the policy's default at the time the session starts.
     pub ttl_ms: Option<u64>,
-    /// `None`: the policy's default when the session starts.
+    /// If `None`, the policy's default at the time the session starts.
     pub idle_timeout_ms: Option<u64>,
     pub attributes: String,
     pub claims: String,
     pub factors: Vec<Factor>,
-    /// `None`: that of the caller's application, or else the cluster's default.
+    /// If `None`, the audience of the caller's application, or otherwise the cluster's default.
     pub audience: Option<Vec<String>>,
 }
 
 impl ServiceCall<'_> {
-    /// Starts a session. The result shows its token, unless the application has chosen one.
+    /// Creates a session. The result includes the session token, unless the application supplied
+    /// it.
     ///
     /// # Errors
-    /// When the session is not allowed, the write was not done, or its outcome is unknown.
+    /// If the session is not allowed, the write was not applied, or its outcome is unknown.
     pub async fn start(
         self,
         mut new: NewSession,
@@ -106,7 +108,8 @@ impl ServiceCall<'_> {
         Ok(written.with_session(FoundSession { session, status }, now))
     }
 
-    /// During an upgrade, all nodes refuse `replaces_token` with 400, as those of an earlier release do.
+    /// Checks that the caller may use `replaces_token`. During an upgrade, every node rejects the
+    /// field with 400, which matches the behavior of nodes that run the earlier release.
     fn may_replace(self) -> Result<(), Problem> {
         self.caller.need(ApiScope::SessionsRevoke)?;
         if self.state().has_level(APPLICATIONS_LEVEL) {
@@ -117,8 +120,8 @@ impl ServiceCall<'_> {
         ))
     }
 
-    /// The audience of a new session. With that of another application, the caller could log in there
-    /// as any user.
+    /// Determines the audience of a new session. An application is limited to its own audience,
+    /// because with another application's audience it could log in there as any user.
     fn audience(self, asked: Option<Vec<String>>) -> Result<Option<Vec<String>>, Problem> {
         let Some(name) = self.caller.added_application() else {
             return Ok(asked);
@@ -133,20 +136,21 @@ impl ServiceCall<'_> {
         Ok(Some(vec![own]))
     }
 
-    /// Issues the JWT of a new session. A session without a user gets no JWT.
+    /// Issues the first JWT of a new session. Anonymous sessions get no JWT.
     ///
-    /// Every user gets one, even if the session has ended in the meantime, perhaps because its user
-    /// started another one. That JWT is already revoked. Its lifetime counts from the start of the
-    /// session, so it cannot outlive the record of the revocation, whether this node has seen the
-    /// revocation or not.
+    /// A user session gets a JWT even if it has already ended, for example because a newer login
+    /// evicted it. In that case the JWT is already revoked. Its lifetime is measured from the start
+    /// of the session, so it cannot outlive the revocation record, even if this node has not seen
+    /// the revocation yet. The exception is an idempotent retry, which gets no JWT for an ended
+    /// session.
     pub fn first_jwt(self, written: &AppliedWrite) -> Result<Option<Minted>, Problem> {
         let FoundSession { session, status } = written.session()?;
         let is_active = matches!(status, SessionStatus::Active);
         if session.user_id.is_none() || (written.is_repeated && !is_active) {
             return Ok(None);
         }
-        // The session gets an actor when it is used, not before: most sessions are not used again for
-        // minutes.
+        // Don't start an actor until the session is used, because most new sessions are not used
+        // again for minutes.
         let minted = self.service.actors.jwt_apart(session, None, written.now);
         minted
             .map(Some)
@@ -154,7 +158,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error when the application has chosen the token of another active session.
+/// The error for an application-supplied token that belongs to another active session.
 fn token_taken() -> Problem {
     Problem::new(
         Kind::TokenTaken,
@@ -162,8 +166,8 @@ fn token_taken() -> Problem {
     )
 }
 
-/// The current status of the session. If the start had to be proposed again, the session may have
-/// ended since the first try.
+/// Returns the session's current status. If the command had to be proposed again, the session may
+/// have ended since the first attempt.
 fn at_present(service: &Service, session: &Session) -> SessionStatus {
     let now = service.cluster.now();
     let state = service.cluster.view().read();
@@ -174,7 +178,7 @@ fn at_present(service: &Service, session: &Session) -> SessionStatus {
     state.session_status(present.as_deref().unwrap_or(session), now)
 }
 
-/// What a new session takes from the cluster.
+/// The cluster settings and time that apply to a new session.
 pub struct StartRules {
     pub policy: Arc<Policy>,
     issuer: String,
@@ -196,7 +200,8 @@ impl StartRules {
     }
 }
 
-/// `made` are the bytes of the session token, unless the application has chosen one.
+/// Builds the `Start` command. `made` holds the generated session token, or `None` if the
+/// application supplied one.
 fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &Caller) -> Start {
     let made = made.map(|bytes| SessionToken::from_bytes(bytes).hash());
     let own_token = made.is_none();
@@ -227,8 +232,8 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
     }
 }
 
-/// Checks the data that an application stores with a session, before the session starts or its data
-/// changes.
+/// Checks the combined size of a session's attributes and claims before the session is created or
+/// updated.
 pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), Problem> {
     let (bytes, max) = (session.data_bytes(), policy.session_data_max_bytes);
     if bytes <= max {
@@ -239,15 +244,15 @@ pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), P
     )))
 }
 
-/// Checks that the JWTs of a session can be made, before it starts or changes. Claims, audience and
-/// user id each have a limit, but the whole JWT has one too.
+/// Checks that a session's JWTs will not be too large, before the session is created or updated.
+/// The claims, audience, and user ID have individual limits, but so does the JWT as a whole.
 pub(crate) fn must_fit(
     service: &Service,
     draft: &Session,
     rules: &StartRules,
 ) -> Result<(), Problem> {
     if draft.user_id.is_none() {
-        // A visitor's session has no JWT.
+        // Anonymous sessions have no JWT.
         return Ok(());
     }
     let changed_at = if draft.changed_at > 0 { REV_MAX } else { 0 };
@@ -266,7 +271,7 @@ pub(crate) fn must_fit(
     jwt::keys(service)?.fits(mint).map_err(problems::not_minted)
 }
 
-/// The session as it would start, for [`must_fit`].
+/// Builds the record that the session would have, so that [`must_fit`] can check it.
 fn draft(start: &Start, rules: &StartRules) -> Session {
     let now = rules.now;
     Session {

@@ -1,4 +1,4 @@
-//! The versions of a record that a caller allows a write to replace.
+//! Conditional writes: the versions of a record that the caller expects to replace.
 
 use crate::error::{Kind, Problem};
 
@@ -24,7 +24,7 @@ impl Expected {
             .is_none_or(|versions| versions.contains(&version))
     }
 
-    /// The refusal when `what`, such as a session, has another version than the caller allows.
+    /// The error for a `what`, such as a session, that is not at an expected version.
     pub(crate) fn mismatch(&self, what: &str, version: u64) -> Problem {
         let detail = if self.0.as_ref().is_some_and(Vec::is_empty) {
             format!(

@@ -1,4 +1,4 @@
-//! What a transaction has read, and what it is going to write.
+//! Tracks a transaction's reads and pending writes.
 
 use crate::error::Problem;
 use bytes::Bytes;

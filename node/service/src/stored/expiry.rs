@@ -1,4 +1,4 @@
-//! Renews the session under a key.
+//! Renews a stored session.
 
 use super::draft::Present;
 use super::handle::{Lifetime, StoredSessions, token_of};
@@ -68,7 +68,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// `None` if the present expiry will do.
+    /// Returns `None` if the current expiration time is sufficient.
     pub(super) fn renew_command(
         self,
         present: &Present,

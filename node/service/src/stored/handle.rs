@@ -1,4 +1,4 @@
-//! What all operations on stored sessions share.
+//! The context shared by all operations on stored sessions.
 
 use super::draft::{Draft, DraftKey, Present};
 use super::keys_read::KeysRead;
@@ -145,7 +145,8 @@ impl<'a> StoredSessions<'a> {
         )?)))
     }
 
-    /// Keeps the idle time-out from ending a session. If that cannot be noted, the session ends earlier.
+    /// Resets the session's idle timeout. If the use cannot be recorded, the session expires
+    /// earlier.
     pub(super) async fn note_use(self, session: &Arc<Session>) {
         let _ = self
             .call

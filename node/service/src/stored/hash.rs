@@ -1,4 +1,4 @@
-//! Hashes. A hash is one value, so the rules for sessions hold for it as a whole.
+//! Redis hashes. A hash is stored as one value, so the session rules apply to it as a whole.
 
 use super::draft::StoredValue;
 use super::handle::{Lifetime, StoredSessions, token_of};

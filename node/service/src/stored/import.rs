@@ -1,5 +1,6 @@
-//! Takes over the sessions of another store. It is the old store that is in use meanwhile, so an
-//! import never replaces what an application has written here, and revives nothing that ended here.
+//! Imports sessions from another store, which remains in use during the import. An import never
+//! overwrites what an application has written to Curfew, and never restores a session that has
+//! ended in Curfew.
 
 use super::draft::Present;
 use super::handle::{StoredSessions, token_of};

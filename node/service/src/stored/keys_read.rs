@@ -1,5 +1,5 @@
-//! What a connection has read. From that, the state tells a late write: one whose request read the
-//! session before it was revoked.
+//! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
+//! from a request that read the session before it was revoked.
 
 use curfew_model::domain::{LogIndex, TokenHash};
 use std::collections::VecDeque;

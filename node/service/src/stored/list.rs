@@ -1,4 +1,4 @@
-//! Lists, counts and ends all stored sessions of an application.
+//! Lists, counts, and revokes all of an application's stored sessions.
 
 use super::handle::StoredSessions;
 use super::move_keys::secret_lacking;
@@ -107,12 +107,12 @@ impl StoredSessions<'_> {
         self.call.state().plain_in(self.application()).permanent
     }
 
-    /// Deletes the sessions of visitors. Logins and plain values go only if the caller may end the sessions of
-    /// everybody.
-    /// With `is_labelled`, only those that were last written in the selected database.
+    /// Deletes anonymous sessions. User sessions and non-session keys are deleted only if the
+    /// caller may revoke every user's sessions. If `is_labelled` is set, this affects only keys
+    /// that were last written in the selected database.
     ///
     /// # Errors
-    /// When no leader answers.
+    /// If no leader responds.
     pub async fn clear(self, is_labelled: bool) -> Result<(), Problem> {
         let call = self.call;
         call.caller.need(ApiScope::SessionsRevoke)?;

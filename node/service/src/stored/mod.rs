@@ -1,10 +1,10 @@
-//! Sessions under keys that an application has chosen. The `redis` listener and imports use them.
+//! Stored sessions, whose keys the application chooses. The `redis` listener and imports use them.
 //!
-//! Each read waits for a barrier, so that a page shows what the page before it has written, on
-//! whichever node. A write that changes nothing needs no log entry. The state decides about
+//! Every read waits for a barrier, so that a page load sees what the previous one wrote, regardless
+//! of the node. A write that changes nothing needs no log entry. The state machine decides
 //! everything else (`state/src/apply/stored/own_key.rs`).
 //!
-//! Each operation first asks whether its key is a plain one (`plain.rs`).
+//! Every operation first checks whether its key is a non-session key (`plain.rs`).
 
 mod draft;
 mod expiry;

@@ -1,6 +1,7 @@
-//! Gives the stored keys of an application the kind that they have by its new patterns.
+//! Converts an application's keys between sessions and non-session keys after its patterns change.
 //!
-//! The leader looks at all of them. A key that is used before is moved at once.
+//! The leader scans all of the keys. A key that is used before the scan reaches it is converted
+//! immediately.
 
 use super::handle::keys_have_changed;
 use super::handle::{StoredSessions, token_of};

@@ -1,4 +1,4 @@
-//! Reads and writes plain values: those under the keys that an application has named as no sessions.
+//! Reads and writes the values of non-session keys.
 
 use super::draft::StoredValue;
 use super::handle::{StoredSessions, keys_have_changed, token_of};
@@ -48,11 +48,11 @@ impl StoredSessions<'_> {
         }))
     }
 
-    /// Adds to the counter under a key, and returns the new count. A counter without a lifetime gets
-    /// `first_ttl_ms`. `None`: the key is that of a session.
+    /// Increments the counter at a key and returns the new count. A counter without a TTL gets
+    /// `first_ttl_ms`. Returns `None` if the key is a session key.
     ///
     /// # Errors
-    /// When the value is no number, the quota is used up, or no leader answers.
+    /// If the value is not a number, the quota is exhausted, or no leader responds.
     pub async fn add(
         self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! Ends the sessions under keys.
+//! Deletes keys and revokes their stored sessions.
 
 use super::handle::{StoredSessions, token_of};
 use crate::actors::Audited;
@@ -153,7 +153,8 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Notes for the audit log that these sessions are to end. Those of visitors are no revocations.
+    /// Records in the audit log that these sessions are being revoked. Deleting an anonymous
+    /// session does not count as a revocation.
     pub(super) fn audit_ends<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
         let mut logins = sessions.filter(|session| session.user_id.is_some());
         let Some(first) = logins.next() else { return };

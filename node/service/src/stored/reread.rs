@@ -1,7 +1,7 @@
-//! Reads the stored sessions again after the fields of an application have changed.
+//! Reindexes the stored sessions after an application's fields change.
 //!
-//! The leader walks through all of them. A session that is used before the walk reaches it is read at
-//! once, so a revocation counts from the next page on.
+//! The leader scans all of them. A session that is used before the scan reaches it is reindexed
+//! immediately, so a revocation takes effect on the next page load.
 
 use super::handle::StoredSessions;
 use super::move_keys::move_all;
@@ -23,7 +23,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The most sessions that one log entry stands for.
 const STEP_MAX: usize = 1_000;
 
-/// Runs until the node has stopped. The state has the progress, so a new leader goes on.
+/// Runs until the node stops. Progress is stored in the replicated state, so a new leader resumes
+/// the reindex.
 pub async fn walk_while_leading(service: Weak<Service>) {
     let mut has_warned = false;
     while let Some(service) = service.upgrade() {
@@ -35,7 +36,8 @@ pub async fn walk_while_leading(service: Weak<Service>) {
             )
         };
         let may_walk = service.cluster.is_leader() && service.actors.runs(PeriodicTask::Walk);
-        // Keys move first, so that the walk gives no user to a value that is to become a plain one.
+        // Convert keys first, so that the reindex doesn't assign a user to a key that is about to
+        // become a non-session key.
         let mut failed = None;
         for store in moving.into_iter().filter(|_| may_walk) {
             failed = move_all(service.clone(), store).await.err().or(failed);
@@ -100,7 +102,7 @@ fn read_next(service: &Service, walk: Walk) -> Reread {
 }
 
 impl StoredSessions<'_> {
-    /// Reads the session under a key again, if the walk has yet to reach it.
+    /// Reindexes the session at a key if the running reindex has not reached it yet.
     pub(super) async fn reread_if_due(self, key: &[u8], token: &TokenHash) -> Result<(), Problem> {
         while let Some(reread) = self.due_reread(key, token) {
             self.write_for_a_read(Command::Reread(reread)).await?;
@@ -109,7 +111,8 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// During a walk: the start index of the session under a key, if its record fits its value. Else 0.
+    /// During a reindex, returns the start index of the session at a key if its record matches its
+    /// value. Otherwise returns 0.
     pub(super) fn checked_rev(self, key: &[u8], token: &TokenHash) -> LogIndex {
         let rev = {
             let state = self.call.state();

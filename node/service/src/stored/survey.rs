@@ -1,4 +1,4 @@
-//! Finds out which keys and fields the stored sessions of an application have.
+//! Surveys the keys and fields of an application's stored sessions.
 
 use crate::call::ServiceCall;
 use crate::error::{Problem, problems};

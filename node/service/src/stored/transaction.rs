@@ -1,7 +1,7 @@
-//! Writes that depend on what was read: `GETDEL`, `SET` with `GET`, or the commands after `WATCH`.
+//! Writes that depend on earlier reads: `GETDEL`, `SET` with `GET`, and the commands after `WATCH`.
 //!
-//! The node runs the operations against a draft. One log entry then compares the versions of all keys
-//! that they have used, and makes the writes. If a key has changed, the node begins again.
+//! The node runs the operations against a draft. A single log entry then checks the versions of all
+//! the keys involved and applies the writes. If a key has changed, the node starts over.
 
 use super::draft::{Draft, DraftKey};
 use super::handle::{StoredSessions, token_of};
@@ -289,7 +289,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Makes the writes that did not fit into the first entry, one after the other.
+    /// Sequentially applies the writes that did not fit in the first entry.
     async fn write_rest(
         self,
         writes: impl IntoIterator<Item = StoredWrite>,

@@ -1,4 +1,4 @@
-//! Reads the user and the device in the value of a stored session.
+//! Extracts the user and the device from a stored session's value.
 
 use crate::error::Problem;
 use crate::node::Service;

@@ -1,4 +1,4 @@
-//! Writes, signs and posts one message.
+//! Builds, signs, and posts one webhook message.
 
 use crate::node::Service;
 use crate::outbound::CallError;

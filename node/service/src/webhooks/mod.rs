@@ -1,4 +1,4 @@
-//! Sends the revocations to the receivers of webhooks, by Standard Webhooks.
+//! Delivers revocations to webhook receivers, following the Standard Webhooks specification.
 
 pub mod message;
 pub mod sender;

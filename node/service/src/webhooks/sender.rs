@@ -1,7 +1,8 @@
-//! The leader runs one task for each webhook, so a dead receiver delays no other.
+//! The leader runs one task per webhook, so an unresponsive receiver does not delay the others.
 //!
-//! A task sends one message after the other, and commits its cursor later. A new leader begins at the
-//! committed cursor. So a receiver may get a message twice, but gets the first copies in order.
+//! A task sends messages sequentially and commits its cursor later. A new leader resumes from the
+//! committed cursor, so a receiver may get a message twice, but first deliveries are always in
+//! order.
 
 use super::message::{NextStep, OutgoingMessage, SendError};
 use crate::node::Service;

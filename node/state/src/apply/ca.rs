@@ -13,7 +13,7 @@ impl State {
         self.tables.cas.only().map(|ring| &**ring)
     }
 
-    /// How many CAs the answer to a theft would end.
+    /// The number of CAs that recovering from a compromise would remove.
     #[must_use]
     pub fn stolen_cas(&self, new_secret_id: [u8; 8]) -> u64 {
         let count = |ring: Option<&CaRing>| ring.map_or(0, |ring| ring.all().count() as u64);
@@ -40,7 +40,8 @@ impl State {
             ring.cloned()
         };
         let changed = match change {
-            // A theft or a rewrap may have replaced the secret since the proposer made the CA.
+            // A compromise recovery or a rewrap may have replaced the secret since the proposer
+            // generated the CA.
             CaChange::Create(ca) => (self.cas().is_none()
                 && self.common_secret_id() == Some(ca.key.secret_id))
             .then(|| Some(CaRing::new(ca))),

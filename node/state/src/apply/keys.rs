@@ -1,5 +1,5 @@
-//! The keyring: which key signs, which keys verify, and which have ended. All times are those of
-//! the entry, whatever the proposer wrote.
+//! The signing key lifecycle: rotation, withdrawal, retirement, and rewrapping. All timestamps in
+//! the keyring come from the log entry, regardless of the values that the proposer supplied.
 
 use super::Entry;
 use super::remember::CommandResult;
@@ -14,7 +14,7 @@ use curfew_model::domain::{
 };
 
 impl State {
-    /// Makes the next key the signing key. The new key in the command becomes the next key.
+    /// Promotes the next key to signing key. The new key in the command becomes the next key.
     pub(super) fn rotate_key(
         &mut self,
         entry: Entry,
@@ -43,8 +43,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Withdraws a key, so that no JWT that it has signed is accepted, and reports this to the feed
-    /// in the same entry. A key that has already ended stays as it is.
+    /// Withdraws a key, which invalidates every JWT that it signed, and publishes the withdrawal to
+    /// the feed in the same entry. A key that is already retired or withdrawn is left unchanged.
     pub(super) fn withdraw_key(
         &mut self,
         entry: Entry,
@@ -70,12 +70,12 @@ impl State {
             must_be_new(&keyring, &next)?;
         }
         self.has_room_for_a_revocation()?;
-        // Report the keys before the revocation. The revocation moves the position of a feed
-        // client. If the client is disconnected between the two events, it must not miss the change
-        // of the keys.
+        // Publish the key change before the revocation. The revocation advances a feed client's
+        // position, so a client that disconnected between the two events would otherwise miss the
+        // key change.
         self.ledger.tell_once(Event::SigningKeys);
-        // Report the revocation before the key ends. Its retention depends on the JWTs that the key
-        // has signed.
+        // Publish the revocation before marking the key as withdrawn, because the revocation's
+        // retention period depends on the JWTs that the key signed.
         self.tell_revoked(
             entry,
             vec![Revocation::new(
@@ -96,7 +96,7 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Unpublishes and retires keys, each when its time has come.
+    /// Unpublishes and retires the keys that are due.
     pub(super) fn retire_keys(
         &mut self,
         entry: Entry,
@@ -114,8 +114,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Replaces only the encryption of the private keys; every key keeps its state. This concerns
-    /// neither JWTs nor verifiers.
+    /// Re-encrypts the private keys without changing any key's state. JWTs and verifiers are not
+    /// affected.
     pub(super) fn rewrap_keys(
         &mut self,
         command: RewrapSigningKeys,
@@ -138,8 +138,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// A copy of the keyring to change. Refuses if the keyring is not the one that the proposer
-    /// saw.
+    /// Returns a copy of the keyring to modify. Rejects the command if the keyring has changed
+    /// since the proposer read it.
     fn keyring_of(&self, generation: u64) -> Result<Keyring, Refusal> {
         let keyring = self.keyring();
         if keyring.generation == generation {
@@ -149,8 +149,8 @@ impl State {
         }
     }
 
-    /// Writes a changed keyring, and reports the change to the parts of this node that use the
-    /// decrypted keys.
+    /// Stores an updated keyring and notifies the components of this node that use the decrypted
+    /// keys.
     pub(super) fn put_keyring(&mut self, keyring: Keyring) {
         self.write_keyring(keyring);
         self.ledger.tell_once(Event::SigningKeys);
@@ -162,13 +162,13 @@ impl State {
         self.tables.keyring.put(keyring, &mut self.ledger);
     }
 
-    /// Changes a key that signs into a key that only verifies. The key stays published until the
-    /// last JWT that it may have signed has expired everywhere. It verifies for longer, until that
-    /// JWT can no longer be exchanged.
+    /// Demotes the signing key so that it only verifies. The key remains published until the last
+    /// JWT that it may have signed has expired everywhere. It continues to verify after that, until
+    /// that JWT can no longer be exchanged for a new one.
     ///
-    /// A node that has not yet applied this entry goes on signing, for at most `max_staleness`. The
-    /// times assume that all nodes do so. A later policy with another exchange window does not
-    /// change them.
+    /// A node that has not applied this entry yet keeps signing with the key for up to
+    /// `max_staleness`, and the deadlines assume that every node does so. Changing the policy's
+    /// exchange window later does not affect them.
     fn cease_to_sign(&self, entry: Entry, key: &mut SigningKeyRecord) {
         let unpublished_at = entry.at.plus_ms(
             self.policy_in_force()
@@ -181,8 +181,8 @@ impl State {
     }
 }
 
-/// The keyring with which a cluster begins, or begins again after a clock recovery. Its times are
-/// those of the entry.
+/// The initial keyring of a new cluster, or of a cluster after a clock recovery. Its timestamps
+/// come from the entry.
 pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
     let begin = |key: SigningKeyRecord| match key.state {
         SigningKeyState::Signing(()) => as_signer(entry, policy, made(entry, key)),
@@ -195,7 +195,7 @@ pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring 
     }
 }
 
-/// The withdrawn form of a key. A key that has already ended stays as it is.
+/// Returns the key marked as withdrawn. A key that is already retired or withdrawn is unchanged.
 pub(super) fn withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRecord {
     if has_ended(key) {
         return key.clone();
@@ -212,7 +212,7 @@ pub(super) fn withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRecor
     }
 }
 
-/// A key that was created with this entry and does not sign yet.
+/// Returns the key as newly created by this entry, not yet signing.
 pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
     let at: Moment = entry.at;
     SigningKeyRecord {
@@ -227,7 +227,7 @@ pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
     }
 }
 
-/// The key, changed so that it signs from this entry on.
+/// Returns the key as the signing key, starting with this entry.
 fn as_signer(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
     SigningKeyRecord {
         state: SigningKeyState::Signing(()),
@@ -237,8 +237,8 @@ fn as_signer(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKey
     }
 }
 
-/// If the keyring is full, retires the oldest key whose JWTs have all expired. This only shortens
-/// the time in which those old JWTs can be exchanged, and rotation can go on.
+/// If the keyring is full, retires the oldest key whose JWTs have all expired so that rotation can
+/// continue. This only shortens the period in which those expired JWTs can be exchanged.
 fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusal> {
     if keyring.keys.iter().filter(|key| !has_ended(key)).count() < KEYS_IN_USE_MAX {
         return Ok(());
@@ -267,7 +267,7 @@ fn in_state(keyring: &mut Keyring, state: SigningKeyState) -> Option<&mut Signin
     keyring.keys.iter_mut().find(|key| key.state == state)
 }
 
-/// A kid that occurs twice would leave every node without usable keys.
+/// Rejects a duplicate `kid`, which would leave every node without usable keys.
 fn must_be_new(keyring: &Keyring, next: &SigningKeyRecord) -> Result<(), Refusal> {
     if keyring.get(&next.kid).is_some() {
         Err(Refusal::Taken(()))
@@ -283,7 +283,7 @@ fn has_ended(key: &SigningKeyRecord) -> bool {
     )
 }
 
-/// Deletes the oldest ended keys above the limit.
+/// Deletes the oldest retired or withdrawn keys in excess of the limit.
 fn forget_ended(keys: &mut Vec<SigningKeyRecord>) {
     let mut excess = keys
         .iter()
@@ -297,13 +297,13 @@ fn forget_ended(keys: &mut Vec<SigningKeyRecord>) {
     });
 }
 
-/// How long the private part of a key is kept after the key has stopped signing, milliseconds. Even
-/// a node that is behind has applied the entry long before.
+/// How long a private key is retained after the key stops signing. This is long enough for even a
+/// lagging node to have applied the rotation.
 const PRIVATE_KEPT_MS: u64 = 600_000;
 
 impl State {
-    /// The longest lifetime of any JWT that may still be valid, seconds. It may be longer than the
-    /// current policy allows, because of earlier policies.
+    /// The longest lifetime, in seconds, of any JWT that may still be valid. JWTs issued under an
+    /// earlier policy may live longer than the current policy allows.
     #[must_use]
     pub fn longest_jwt_ttl_seconds(&self) -> u64 {
         self.policy()
@@ -311,7 +311,8 @@ impl State {
             .max(self.keyring().longest_life_seconds())
     }
 
-    /// The moment from which the next key may sign without force; `None` if there is no next key.
+    /// The earliest time at which the next key may sign without a forced rotation, or `None` if
+    /// there is no next key.
     #[must_use]
     pub fn next_key_signs_from(&self) -> Option<Moment> {
         self.keyring()
@@ -319,9 +320,9 @@ impl State {
             .map(|next| next.created_at.plus_ms(self.policy().key_lead_ms))
     }
 
-    /// When the next key should become the signing key: when the signing key has signed for its full
-    /// time, or at once if the two keys have different algorithms. In both cases the next key must
-    /// have been published for its lead time. `None` without keys.
+    /// When the next key is due to become the signing key: at the end of the rotation period, or
+    /// immediately if the two keys use different algorithms. In both cases, the next key must first
+    /// have been published for the lead time. `None` if there are no keys.
     #[must_use]
     pub fn next_rotation_at(&self) -> Option<Moment> {
         let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
@@ -330,13 +331,13 @@ impl State {
         self.next_key_signs_from().max(served_at)
     }
 
-    /// Whether [`State::next_rotation_at`] has come.
+    /// Whether [`State::next_rotation_at`] has been reached.
     #[must_use]
     pub fn rotation_due(&self, now: Moment) -> bool {
         self.next_rotation_at().is_some_and(|at| now >= at)
     }
 
-    /// Whether any key should be unpublished or retired at `now`.
+    /// Whether any key is due to be unpublished or retired at `now`.
     #[must_use]
     pub fn retirement_due(&self, now: Moment) -> bool {
         self.keyring()
@@ -345,9 +346,9 @@ impl State {
             .any(|key| retired_by(key, now) != key.state)
     }
 
-    /// The keys whose private part should be deleted at `now`, each with the empty value that
-    /// replaces it. An attacker who gets the state and the cluster secret after that cannot sign
-    /// with these keys.
+    /// The keys whose private key is due for deletion at `now`, each with the empty value that
+    /// replaces it. An attacker who later obtains the state and the cluster secret cannot sign with
+    /// these keys.
     #[must_use]
     pub fn unused_private_keys(&self, now: Moment) -> Vec<(String, WrappedSigningKey)> {
         let is_unused = |key: &&SigningKeyRecord| {
@@ -365,7 +366,7 @@ impl State {
     }
 }
 
-/// The state of a key at `now`, if nothing but time changes it.
+/// The state that a key reaches by `now` through the passage of time alone.
 pub(super) fn retired_by(key: &SigningKeyRecord, now: Moment) -> SigningKeyState {
     let passed = |moment: Option<Moment>| moment.is_some_and(|moment| now >= moment);
     match key.state {

@@ -1,5 +1,5 @@
-//! What each command does. The result depends only on the state, the index and the time of the
-//! entry, and the command.
+//! Applies commands to the replicated state. The result is deterministic: it depends only on the
+//! state, the entry's index and timestamp, and the command.
 
 mod api_key;
 mod application;
@@ -30,21 +30,22 @@ use curfew_model::command::{COMMAND_ID_LIFE_MS, Command, Outcome, Refusal, Reque
 use curfew_model::domain::{LogIndex, Moment};
 use remember::{CommandResult, Drawn};
 
-/// The position and the time of a command in the log.
+/// The index and timestamp of a command in the log.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry {
     pub(crate) index: LogIndex,
-    /// Cluster time: the leader's stamp, but never earlier than the time of the entry before.
+    /// Cluster time: the leader's timestamp, but never earlier than that of the previous entry.
     pub(crate) at: Moment,
 }
 
 impl State {
-    /// Applies one command. `at` is the leader's stamp. A stamp that is earlier than the time of
-    /// the last entry counts as that time.
+    /// Applies one command. `at` is the leader's timestamp. If it is earlier than the previous
+    /// entry's timestamp, the previous timestamp is used instead.
     ///
     /// # Panics
-    /// If `index` is not above the last one. Applying an entry twice would give this node another
-    /// state than the others. Also if the command breaks an invariant of the state, which is a bug.
+    /// If `index` is not greater than the last applied index, because applying an entry twice would
+    /// make this node's state diverge from the others. Also panics if the command violates a state
+    /// invariant, which indicates a bug.
     pub fn apply(&mut self, index: LogIndex, at: Moment, request: Request) -> Applied {
         self.advance(index);
         let before = (self.recoveries(), self.last_at());
@@ -69,13 +70,13 @@ impl State {
         }
     }
 
-    /// Records an entry that carries no command.
+    /// Records an entry that contains no command.
     ///
     /// # Panics
-    /// As [`State::apply`].
+    /// Same as [`State::apply`].
     pub fn skip(&mut self, index: LogIndex) {
-        // The log begins at index 0, but `last_applied` is 0 before the first entry, so index 0
-        // cannot advance it.
+        // The log begins at index 0, but `last_applied` is already 0 before the first entry, so
+        // index 0 cannot advance it.
         if index > 0 {
             self.advance(index);
         }
@@ -90,8 +91,8 @@ impl State {
         self.last_applied = index;
     }
 
-    /// The stamp of the command that sets time back is the wrong time. So this command does not
-    /// advance time, whether it succeeds or not.
+    /// Determines the entry's cluster time. `RecoverClock` is stamped with the incorrect time that
+    /// it is meant to fix, so it never advances cluster time, whether or not it succeeds.
     fn time_of(&mut self, at: Moment, command: &Command) -> Moment {
         if matches!(command, Command::RecoverClock(_)) {
             self.last_at()
@@ -100,13 +101,13 @@ impl State {
         }
     }
 
-    /// Advances cluster time, which never goes back here, and deletes outcomes that have expired by
-    /// then.
+    /// Advances cluster time, never moving it backward, and deletes remembered outcomes that have
+    /// expired by then.
     fn pass(&mut self, at: Moment) -> Moment {
-        // `plus_ms(0)` limits the stamp to the latest moment that can be represented.
+        // `plus_ms(0)` clamps the timestamp to the latest representable value.
         let at = at.plus_ms(0).max(self.last_at());
         let before = self.tables.time.only();
-        // The entries of one batch have the same stamp.
+        // Entries in the same batch share a timestamp, so the row often needs no update.
         if before.is_none_or(|before| before.last_at != at) {
             let time = ClusterTime {
                 last_at: at,
@@ -120,8 +121,8 @@ impl State {
         at
     }
 
-    /// Returns the outcome and the index of the entry that made it. If the command was already
-    /// done, that is the earlier entry.
+    /// Returns the outcome and the index of the entry that produced it. If the command has already
+    /// been applied, this is the index of the earlier entry.
     fn decide(&mut self, entry: Entry, request: Request) -> (LogIndex, Outcome) {
         let here = |outcome| (entry.index, outcome);
         let is_init = matches!(request.command, Command::Init(_));

@@ -1,7 +1,7 @@
-//! Changes of the policy, the issuer and the JWT type.
+//! Applies changes to the policy, the issuer, and the JWT type.
 //!
-//! The proposer checks that a new policy is valid (`Policy::broken_rules`). `apply` cannot check
-//! this, because the rules also need settings of a node, which no entry has.
+//! The proposer validates a new policy (`Policy::broken_rules`). `apply` cannot, because the rules
+//! also depend on node settings, which are not in the log.
 
 use super::Entry;
 use super::keys::made;

@@ -1,4 +1,5 @@
-//! Adds and removes providers, links sessions to their logins, and ends them at a logout.
+//! Adds and removes identity providers, links sessions to provider logins, and revokes them at
+//! logout.
 
 use super::Entry;
 use super::remember::CommandResult;
@@ -166,7 +167,7 @@ impl State {
         Ok(ended)
     }
 
-    /// Goes on with the oldest logout that has sessions left to end.
+    /// Continues the oldest logout that still has sessions to revoke.
     pub(super) fn continue_logout(&mut self, entry: Entry) -> Result<u64, Refusal> {
         let index = self.indexes.providers.unfinished.first();
         let Some(kept) = index.and_then(|index| self.tables.logouts.get(*index)) else {
@@ -200,7 +201,7 @@ impl State {
         ended
     }
 
-    /// Visits at most `max` sessions of the user. Returns those to end, and where to go on.
+    /// Examines at most `max` of the user's sessions. Returns those to revoke, and where to resume.
     fn unlinked(&self, kept: &KeptLogout, max: usize) -> (Vec<LogIndex>, Option<LogIndex>) {
         let Some((unlinked, from)) = kept.logout.unlinked.as_ref().zip(kept.next) else {
             return (Vec::new(), None);

@@ -1,10 +1,11 @@
-//! Sets back a cluster time that is far ahead. This is the only way for time to go backwards (G5).
+//! Sets cluster time back after it has run far ahead. This is the only way for time to move
+//! backward (G5).
 //!
-//! The entry does a bounded amount of work, however large the state is. One cutoff ends every
-//! session. Other rows with a time from the wrong period would never become old. They are
-//! recognised because their time is later than now, and the periodic tasks delete them in chunks,
-//! like old rows (see "The work for the periodic tasks" in `read.rs`). Only the kinds with few rows
-//! are rewritten here: the keyring, the policy and the API keys.
+//! The entry does a bounded amount of work regardless of the size of the state. One cutoff revokes
+//! every session. Other rows with timestamps from the incorrect period would never expire, so the
+//! periodic tasks treat a future timestamp as expired and delete those rows in batches (see "The
+//! work for the periodic tasks" in `read.rs`). Only the small tables are rewritten here: the
+//! keyring, the policy, and the API keys.
 
 use super::Entry;
 use super::remember::Drawn;

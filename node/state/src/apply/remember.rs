@@ -1,5 +1,5 @@
-//! Remembers the results of commands that must not be done twice (G7): by the id of the command,
-//! and by the `Idempotency-Key` of the write.
+//! Remembers the results of commands that must not be applied twice (G7), both by command ID and by
+//! `Idempotency-Key`.
 
 use super::Entry;
 use crate::State;
@@ -137,7 +137,7 @@ impl State {
     }
 }
 
-/// How many old rows one keyed write may delete when there is no room for its own row.
+/// How many old rows one idempotent write may evict to make room for its own.
 const PUSHED_OUT_PER_WRITE: usize = 2;
 
 /// Writes with an `Idempotency-Key` are done once, and a repetition gets the first result on any
@@ -237,8 +237,8 @@ impl State {
         }
     }
 
-    /// Deletes at most `max` keyed writes whose retention has ended, in the order of their entries.
-    /// Returns how many.
+    /// Deletes at most `max` idempotent writes whose retention period has passed, in log order.
+    /// Returns the number deleted.
     pub(super) fn forget_keyed(&mut self, now: Moment, max: usize) -> u64 {
         let mut forgotten = 0;
         for _ in 0..max {
@@ -294,7 +294,7 @@ impl State {
             .map(|row| self.ending_of_keyed(row, name))
     }
 
-    /// How many keyed writes are remembered.
+    /// The number of remembered idempotent writes.
     #[must_use]
     pub fn keyed_writes(&self) -> u64 {
         self.tables.keyed.len() as u64
@@ -335,8 +335,8 @@ impl State {
         })
     }
 
-    /// The oldest keyed write, if its retention has ended or if it is from a time that was set
-    /// back.
+    /// The oldest idempotent write, if its retention period has passed or cluster time has since
+    /// been set back to before its timestamp.
     pub(crate) fn old_keyed(&self, now: Moment) -> Option<LogIndex> {
         let retention_ms = self.keyed_retention_ms();
         self.tables

@@ -1,5 +1,5 @@
-//! Replaces encrypted values by the same under another cluster secret. Nothing else changes, so no
-//! version does.
+//! Replaces encrypted values with copies encrypted under a different cluster secret. Nothing else
+//! changes, so no version is incremented.
 
 use crate::State;
 use crate::plain::PlainValue;

@@ -1,8 +1,8 @@
-//! Turns the state of a backup into the first state of a new cluster.
+//! Converts a backup's state into the initial state of a new cluster.
 //!
-//! The backup does not say what was revoked after it was made. So by default, every session and
-//! every signing key of the old cluster ends (G5). With an export of the revocations, the sessions
-//! that have not ended go on, and only the signing keys are replaced.
+//! A backup does not record what was revoked after it was taken, so by default every session and
+//! signing key of the old cluster is revoked (G5). With an export of the revocations, sessions that
+//! have not ended stay active, and only the signing keys are replaced.
 
 use super::Entry;
 use super::sessions::ending::OPERATOR;
@@ -32,7 +32,7 @@ const REASON: &str = "the cluster was restored from a backup";
 pub struct NewCluster {
     /// Its id.
     pub id: ClusterId,
-    /// The present time. Cluster time continues from here, unless the backup is from a later time.
+    /// The current time. Cluster time resumes from here, unless the backup has a later timestamp.
     pub now: Moment,
     /// What happens to the sessions of the backup.
     pub sessions: OldSessions,
@@ -151,7 +151,7 @@ impl State {
         revs.into_iter().for_each(|rev| self.end_later(rev, at));
     }
 
-    /// Ends the stored sessions below a start index, as the answer to a theft has done.
+    /// Revokes the stored sessions below a start index, replaying a compromise recovery.
     pub fn end_stored(&mut self, rev_below: LogIndex, at: Moment) {
         let sessions = self.tables.sessions.range(..rev_below);
         let stored = sessions.filter(|session| session.own_key.is_some());
@@ -209,11 +209,11 @@ impl State {
         }
     }
 
-    /// Keeps a logout at a provider from [`State::provider_logouts_after`]. So an ID token from
-    /// before that logout starts no session in the new cluster either.
+    /// Retains a provider logout from [`State::provider_logouts_after`], so that an ID token issued
+    /// before that logout cannot start a session in the new cluster either.
     ///
     /// # Errors
-    /// The bytes are no logout.
+    /// If the bytes are not an encoded logout.
     pub fn keep_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         let kept: KeptLogout = codec::decode(bytes)?;
         if self.tables.logouts.get(kept.index).is_none() {
@@ -240,8 +240,8 @@ impl State {
         }
     }
 
-    /// Limits the lifetime and the idle time-out of every session, as an extension under these
-    /// limits would.
+    /// Caps the lifetime and idle timeout of every session, as an extension under these limits
+    /// would.
     pub fn limit_lifetimes(&mut self, ttl_max_ms: u64, idle_timeout_max_ms: Option<u64>) {
         let last = self.last_at().plus_ms(ttl_max_ms);
         let revs: Vec<LogIndex> = self.indexes.live.range(0, LogIndex::MAX).collect();

@@ -1,9 +1,11 @@
-//! After a theft of the data and the cluster secret, ends everything that the thief could use.
+//! Revokes everything that an attacker could use after the data and the cluster secret are
+//! compromised.
 //!
-//! The data has only hashes of session tokens, API keys and invitations. These are useless to the
-//! thief. But the cluster secret decrypts the values of each [`EncryptedKind`]. The state remembers
-//! a response for an hour, but logs and backups have it for longer. So the state cannot tell which
-//! shown secrets the thief has, and ends all that may be among them.
+//! The data contains only hashes of session tokens, API keys, and invitations, which are useless to
+//! an attacker. However, the cluster secret decrypts the values of every [`EncryptedKind`]. The
+//! state retains a response for an hour, but logs and backups keep it longer. The state therefore
+//! cannot determine which secrets from responses the attacker has, and revokes all that might be
+//! exposed.
 
 use super::Entry;
 use super::remember::CommandResult;
@@ -60,7 +62,7 @@ impl State {
             clean_from: None,
             given_away: counts,
             cas: self.stolen_cas(secret_id),
-            // The sessions that an earlier theft has ended must stay ended.
+            // Sessions revoked by an earlier compromise recovery must stay revoked.
             stored_from: self.pending_theft().map(|(from, _)| from),
         };
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
@@ -121,14 +123,15 @@ impl State {
         }
     }
 
-    /// The last theft, while it still has to write endings into stored sessions, and the start index
-    /// from which on.
+    /// The last compromise recovery and the start index at which it resumes, if it still has
+    /// endings to write into stored sessions.
     pub(crate) fn pending_theft(&self) -> Option<(LogIndex, &StolenEnded)> {
         let theft = self.stolen_ended()?;
         Some((theft.stored_from?, theft))
     }
 
-    /// The ending of a stored session that a theft has ended, until its record has it.
+    /// The ending of a stored session that a compromise recovery revoked, until it is written into
+    /// the session's record.
     pub(crate) fn theft_ending(&self, session: &Session) -> Option<Ending> {
         let theft = session
             .own_key
@@ -136,7 +139,7 @@ impl State {
         theft.map(ending)
     }
 
-    /// The last theft, if it has yet to visit the session with this start index.
+    /// The last compromise recovery, if it has not yet reached the session with this start index.
     pub(super) fn pending_theft_for(&self, rev: LogIndex) -> Option<&StolenEnded> {
         let (from, theft) = self.pending_theft()?;
         (from..theft.index).contains(&rev).then_some(theft)
@@ -173,8 +176,8 @@ impl State {
         }
     }
 
-    /// Deletes what the thief can decrypt: first the keys of stored sessions, then the secrets that
-    /// responses showed. Looks at no more than `max` rows, and returns at how many.
+    /// Deletes what the attacker can decrypt: first the keys of stored sessions, then the secrets
+    /// in remembered responses. Examines at most `max` rows and returns the number examined.
     pub(super) fn forget_stolen(&mut self, entry: Entry, max: usize) -> u64 {
         let Some(ended) = self
             .stolen_ended()

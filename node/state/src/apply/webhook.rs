@@ -1,4 +1,4 @@
-//! Changes webhooks, and keeps each revocation in the outbox until its receivers have it.
+//! Updates webhooks, and keeps each revocation in the outbox until it has been delivered.
 
 use super::Entry;
 use super::remember::CommandResult;

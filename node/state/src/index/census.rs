@@ -1,4 +1,4 @@
-//! Counts the sessions of users apart from those of visitors. No count visits the sessions.
+//! Counts user sessions and anonymous sessions separately, without iterating over them.
 
 use crate::State;
 use curfew_model::domain::Session;

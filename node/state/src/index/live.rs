@@ -1,7 +1,8 @@
-//! The indexes of the sessions without an ending in their record: of all users, and of each user.
+//! Indexes the sessions that have no ending in their record, both globally and per user.
 //!
-//! A wide revocation must not visit the sessions that it ends. So these indexes can count the
-//! active sessions, and the sessions whose ending still has to be written for a cutoff.
+//! A bulk revocation must not iterate over the sessions that it revokes. These indexes can
+//! therefore count the active sessions, as well as the sessions that a cutoff covers but whose
+//! ending has not been written yet.
 
 use crate::rows::{Cutoff, UserReach};
 use aws_lc_rs::digest::{SHA256, digest};

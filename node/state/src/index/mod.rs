@@ -31,7 +31,7 @@ pub(crate) struct Indexes {
     /// token.
     pub(crate) by_token: RevsByPrefix,
     pub(crate) by_command: RandomKeyMap<CommandId>,
-    /// Keyed writes by their scope.
+    /// Idempotent writes by scope.
     pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
     pub(crate) bytes: SessionBytes,
     pub(crate) users: UserIndex,
@@ -53,8 +53,8 @@ pub(crate) struct Indexes {
     /// The same for sessions under keys of an application. Their tombstones are needed to tell late
     /// writes, so they are kept for longer.
     pub(crate) key_ends: BTreeSet<(Moment, LogIndex)>,
-    /// The sessions of visitors without an ending in their record. Those that were never changed
-    /// come first, the oldest of them at the beginning.
+    /// The anonymous sessions that have no ending in their record. Those that were never modified
+    /// come first, oldest first.
     pub(crate) visitors: BTreeSet<(bool, LogIndex)>,
     /// The same sessions, to count those that a wide revocation covers.
     visitor_revs: LiveRevs,
@@ -68,12 +68,12 @@ pub(crate) struct Indexes {
     pub(crate) providers: ProviderIndex,
     pub(crate) outbox: OutboxIndex,
     pub(crate) plain: PlainIndex,
-    /// How many bytes the data beside the sessions has.
+    /// The total size of the data attached to sessions.
     pub(crate) data_bytes: u64,
 }
 
-/// The key of a session whose tombstone is kept even if the state is full. A crawler can make many
-/// visitors that the application deletes, so their tombstones give way.
+/// The key of a session whose tombstone is retained even if the state is full. A crawler can create
+/// many anonymous sessions that the application then deletes, so their tombstones can be evicted.
 fn kept_key(session: &Session) -> Option<&OwnSessionKey> {
     session
         .own_key
@@ -86,7 +86,7 @@ fn kept_from(ending: &Ending, key: &OwnSessionKey) -> Moment {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
 }
 
-/// The place of a visitor's session in [`Indexes::visitors`].
+/// The position of an anonymous session in [`Indexes::visitors`].
 fn visitor_place(session: &Session) -> Option<(bool, LogIndex)> {
     (session.user_id.is_none() && session.ended.is_none())
         .then_some((session.version > 1, session.rev))
@@ -328,7 +328,8 @@ impl Indexes {
         live.strict_sub(self.users.waiting_within(floor, rev))
     }
 
-    /// How many sessions of visitors have no ending in their record and no cutoff that covers them.
+    /// The number of anonymous sessions that have no ending in their record and are not covered by
+    /// a cutoff.
     pub(crate) fn active_visitors(&self) -> u64 {
         let covered = self.visitor_revs.below(self.wide.floor());
         self.visitor_revs.len().strict_sub(covered)
@@ -449,7 +450,7 @@ impl FoundSessions {
         self.stored.add(session);
     }
 
-    /// Adds the data beside a session. `bytes` is the length of its row.
+    /// Accounts for new session data. `bytes` is the length of its row.
     pub(crate) fn add_data(&mut self, bytes: usize) {
         self.data_bytes += bytes as u64;
     }

@@ -1,11 +1,11 @@
-//! Finds sessions by a random key: their id, or the hash of their token.
+//! Finds sessions by a random key: their ID or their token's hash.
 //!
-//! The index is a hash table that grows by one bucket at a time (linear hashing). An ordinary hash map
-//! would need more memory, and would stop the log each time it doubles. A tree of a million keys takes
-//! several reads of memory that is not in the cache of the processor, and this table takes two.
+//! The index is a hash table that grows one bucket at a time (linear hashing). An ordinary hash map
+//! would use more memory and would stall the log each time it doubled. A lookup in a tree of a
+//! million keys incurs several CPU cache misses, whereas this table incurs two.
 //!
-//! The index stores the first eight bytes of each key, with the start index of the session. Two keys can
-//! have the same first eight bytes, although this is rare. So the caller must compare the whole key.
+//! The index stores the first eight bytes of each key along with the session's start index. Two
+//! keys can occasionally share those bytes, so the caller must compare the full key.
 
 use curfew_model::domain::LogIndex;
 

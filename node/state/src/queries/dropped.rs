@@ -1,5 +1,5 @@
-//! What a command would have revoked, for an operator who drops it from the log. The texts have ids
-//! and names, but no credential and no hash of one.
+//! Describes what a command would have revoked, for an operator who drops it from the log. The
+//! descriptions contain IDs and names, but never a credential or its hash.
 
 use crate::State;
 use curfew_model::command::{

@@ -1,5 +1,5 @@
-//! Finds the values of each [`EncryptedKind`], in slices, because writers wait while a reader holds
-//! the lock.
+//! Finds the values of each [`EncryptedKind`]. It works in slices because a reader that holds the
+//! lock blocks writers.
 
 use crate::State;
 use crate::rows::StoredOutcome;
@@ -120,7 +120,7 @@ impl State {
                 slice(from, rows)
             }
             EncryptedKind::ShownSecret(()) => {
-                // The secrets from before a theft are not shown again, and are being deleted.
+                // Secrets from before a compromise are never returned again and are being deleted.
                 let from = from.max(self.stolen_ended().map_or(0, |ended| ended.index));
                 let rows = self.tables.keyed.range(from..).map(|row| {
                     let found = row.sealed.clone().map(|sealed| Encrypted {

@@ -1,5 +1,5 @@
-//! Queries about logouts that count for sessions which the cluster finds later: by an import, or when
-//! it reads the stored sessions again.
+//! Queries about exclusions: logouts that also apply to sessions discovered later by an import or a
+//! reindex.
 
 use crate::rows::{ApplicationStore, Exclusion, Import};
 use crate::{IMPORT_OPEN_MS, State};
@@ -23,8 +23,8 @@ impl State {
         self.import_of(application).is_some_and(|it| it.is_open)
     }
 
-    /// Whether an import must propose `OpenImport` before it goes on. One without a source does not
-    /// rely on remembered logouts, so it goes on after they were forgotten.
+    /// Whether an import must propose `OpenImport` before continuing. An import without a source
+    /// does not rely on remembered logouts, so it can continue after they have been discarded.
     #[must_use]
     pub fn must_open_import(&self, application: &str, has_source: bool, now: Moment) -> bool {
         self.import_of(application)

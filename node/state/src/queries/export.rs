@@ -1,5 +1,4 @@
-//! What an export of the revocations needs besides the revocations: sessions with a replaced token
-//! or other claims.
+//! The additional data for a revocation export: sessions whose token or claims have changed.
 
 use crate::rows::StoredOutcome;
 use crate::{Frozen, STAMP_AGE_MAX_MS, State, TOMBSTONE_LIFE_MIN_MS};

@@ -1,4 +1,4 @@
-//! Queries about sessions under keys of an application, and about the data beside sessions.
+//! Queries about stored sessions and session data.
 
 use crate::State;
 use crate::rows::SessionData;
@@ -15,7 +15,7 @@ const VISITED_MAX: usize = 2_000;
 const PAGE_MAX_BYTES: usize = 4 << 20;
 
 impl State {
-    /// The data beside the session that started at `rev`.
+    /// The data attached to the session that started at `rev`.
     #[must_use]
     pub fn data(&self, rev: LogIndex) -> Option<SessionData> {
         self.tables.data.get(rev)
@@ -194,7 +194,7 @@ impl State {
         (found, None)
     }
 
-    /// How many bytes the data beside all sessions has.
+    /// The total size of the data attached to all sessions.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
         self.indexes.data_bytes

@@ -1,4 +1,4 @@
-//! What readers ask of the state.
+//! Read-only queries on the state.
 
 mod applications;
 mod dropped;

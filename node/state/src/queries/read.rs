@@ -115,7 +115,7 @@ impl State {
             .map(|it| it.node_id)
     }
 
-    /// What was ended after the last theft; `None` if there was none.
+    /// What was revoked after the last compromise, or `None` if there has not been one.
     #[must_use]
     pub fn stolen_ended(&self) -> Option<&StolenEnded> {
         self.tables.stolen_ended.only().map(|it| &**it)
@@ -142,7 +142,8 @@ impl State {
         }
     }
 
-    /// The API keys whose secret has ended after the last theft, and that have no new one yet.
+    /// The API keys whose secret was revoked after the last compromise and has not been replaced
+    /// yet.
     pub fn api_keys_without_secret(&self) -> impl Iterator<Item = &Arc<ApiKey>> {
         let ended_at = self.stolen_ended().map(|ended| ended.at);
         self.tables
@@ -317,8 +318,8 @@ impl State {
         self.tables.sessions.has(row) && !(has_pending && is_revoked())
     }
 
-    /// The earliest ending that covers a session together with many others, whatever its record says:
-    /// that of a cutoff, or that of a theft.
+    /// The earliest bulk ending that covers a session, regardless of its record. It comes from
+    /// either a cutoff or a compromise recovery.
     pub(crate) fn pending_ending(&self, session: &Session) -> Option<Ending> {
         let cutoff = self
             .indexes

@@ -1,4 +1,4 @@
-//! How many more logins fit below `sessions_max`.
+//! Calculates the remaining capacity for logins under `sessions_max`.
 
 use crate::bounds::KEY_TOMBSTONE_LIFE_MIN_MS;
 use crate::{State, TOMBSTONE_LIFE_MIN_MS};
@@ -6,8 +6,9 @@ use curfew_model::domain::{LogIndex, Moment};
 use std::collections::BTreeSet;
 
 impl State {
-    /// How many more logins fit; `None` while that is at least a tenth of `sessions_max`. The places
-    /// of visitors and of old tombstones count as free, because they give way to a login.
+    /// How many more logins fit, or `None` while that is at least a tenth of `sessions_max`.
+    /// Anonymous sessions and old tombstones count as free capacity, because a login can evict
+    /// them.
     #[must_use]
     pub fn last_places_for_logins(&self, now: Moment) -> Option<u64> {
         let max = self.policy().sessions_max;

@@ -1,4 +1,4 @@
-//! Queries about the stores of applications: their fields, and how many sessions they have.
+//! Queries about each application's stored sessions: their configured fields and their counts.
 
 use crate::State;
 use crate::rows::{ApplicationStore, Walk};
@@ -24,8 +24,8 @@ pub struct StoredCounts {
     pub cut_logins: u64,
     /// The same without a user.
     pub cut_visitors: u64,
-    /// Those without a lifetime of their own, except the logins of known frameworks. They may be permanent
-    /// records.
+    /// The sessions for which the application set no lifetime, excluding the logins of known
+    /// frameworks. They may be permanent records.
     pub without_lifetime: u64,
     /// The logins that started under the key of a revoked login of their user.
     pub returned: u64,
@@ -121,13 +121,13 @@ impl State {
         self.tables.stores.values().filter(|it| it.is_moving())
     }
 
-    /// The walk, while the leader reads the stored sessions again.
+    /// The reindex that the leader is running, if any.
     #[must_use]
     pub fn walk(&self) -> Option<Walk> {
         self.tables.walk.only().map(|it| **it)
     }
 
-    /// The walk, if it has yet to read the session with this start index.
+    /// The running reindex, if it has not yet reached the session with this start index.
     #[must_use]
     pub fn walk_before(&self, rev: LogIndex) -> Option<Walk> {
         self.walk().filter(|it| (it.next..it.index).contains(&rev))

@@ -1,5 +1,5 @@
-//! The rows about access to the cluster: API keys, invitations, what ended after a theft, and the
-//! audit log.
+//! The rows for cluster access: API keys, invitations, the last compromise recovery, and the audit
+//! log.
 
 use crate::AUDIT_ENTRIES_DEFAULT;
 use crate::table::Record;
@@ -50,9 +50,9 @@ impl Record for Invitation {
     }
 }
 
-// Key space 20: what was ended after the last theft. It has one row, without a key.
+// Key space 20: what was revoked after the last compromise. It has one row, with no key.
 
-/// What a thief could use who has a copy of the data and the cluster secret: how many of each kind.
+/// Counts, by kind, what an attacker could use with a copy of the data and the cluster secret.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Stolen {
     /// Signing keys whose JWTs are accepted.

@@ -1,5 +1,5 @@
-//! The kinds of rows. Together they are the replicated state. In [`StateTables`], they are in the order
-//! of their tags, which is the order of their keys.
+//! The row types that make up the replicated state. [`StateTables`] lists them in tag order, which
+//! is also their key order.
 
 mod access;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The rows that remember the results of writes, so that a repeated write is done only once.
+//! The rows that remember the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
 use curfew_model::domain::{CommandId, LogIndex, Moment, SealedSecret};
@@ -49,7 +49,7 @@ impl Record for Remembered {
 // first. Key: the index of the first entry. Written together with the changes of the write, removed
 // after its retention.
 
-/// The result of a keyed write when it was first done.
+/// The result of an idempotent write when it was first applied.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct IdempotentWrite {
     /// The index of the first entry.

@@ -1,4 +1,4 @@
-//! The rows about sessions: their records, and what revocations have ended.
+//! The rows for session records and revocations.
 
 use crate::table::Record;
 use curfew_model::codec::Since;
@@ -144,11 +144,11 @@ impl Record for Cutoff {
     }
 }
 
-// Key space 23: the data beside sessions. Key: the start index of the session. Written with the
-// session or later, rewritten by every change, removed when the session ends. It has a row of its
-// own, so that the record of the session stays small.
+// Key space 23: session data, keyed by the session's start index. A row is written when the session
+// starts or later, rewritten on every change, and removed when the session ends. The data is in a
+// separate row so that the session record stays small.
 
-/// The data that an application keeps beside a session.
+/// The data that an application attaches to a session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SessionData {
     /// The start index of the session.

@@ -1,4 +1,4 @@
-//! The rows about applications that keep their sessions under keys of their own.
+//! The rows for applications that use stored sessions.
 
 use crate::table::Record;
 use curfew_model::codec::Since;
@@ -19,7 +19,7 @@ pub struct ApplicationStore {
     /// The index of the entry that set the fields; 0 if none has.
     pub fields_version: LogIndex,
     pub(crate) import: Option<Import>,
-    /// Its keys that are no sessions.
+    /// The application's non-session keys.
     #[serde(with = "Since::<22>")]
     pub plain: PlainKeys,
     #[serde(with = "Since::<22>")]
@@ -89,15 +89,15 @@ impl Record for Exclusion {
     }
 }
 
-// Key space 28: the walk. It has one row, without a key, while the leader reads the stored sessions
-// again.
+// Key space 28: reindex progress. It has one row, with no key, while the leader is reindexing the
+// stored sessions.
 
 /// Which stored sessions the leader has yet to read again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Walk {
     /// The index of the entry that began it. Later sessions need no second reading.
     pub index: LogIndex,
-    /// The start index at which it goes on.
+    /// The start index at which the reindex resumes.
     pub next: LogIndex,
 }
 

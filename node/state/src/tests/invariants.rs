@@ -1,5 +1,5 @@
-//! No sequence of commands breaks an invariant, however tight the limits are. The logs of
-//! `tests/offline/replay.rs` have neither stored sessions nor a user who acts as another.
+//! No sequence of commands violates an invariant, no matter how tight the limits are. The logs in
+//! `tests/offline/replay.rs` cover neither stored sessions nor impersonation.
 
 use super::providers::{link, provider, unlinked};
 use super::stored::found_later::{open_import, set_fields};

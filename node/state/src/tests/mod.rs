@@ -1,4 +1,4 @@
-//! Tests of the single rules of `apply`. The properties that hold for every log are tested in
+//! Tests of the individual rules of `apply`. Properties that hold for every log are tested in
 //! `tests/offline/replay.rs`.
 
 mod accepting;

@@ -1,5 +1,5 @@
-//! Changes of the policy: what applies at once, what applies to old sessions at their next
-//! extension, and which bounds of earlier policies still count.
+//! Policy changes: what applies immediately, what applies to existing sessions at their next
+//! extension, and which bounds of earlier policies remain in effect.
 
 use super::*;
 use crate::AUDIT_ENTRIES_MAX;

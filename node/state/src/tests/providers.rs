@@ -1,4 +1,4 @@
-//! Logouts at a provider: which sessions they end, and for how long they count.
+//! Identity provider logouts: which sessions they revoke, and how long they remain in effect.
 
 use super::stored::found_later::open_import;
 use super::stored::own_keys::{EXPRESS, GORILLA, Read, found};

@@ -1,5 +1,5 @@
-//! Setting back a cluster time that is years ahead: everything from the wrong time ends, and what
-//! starts afterwards gets the right time.
+//! Setting back a cluster time that is years ahead. Everything from the incorrect period is
+//! revoked, and anything created afterward gets the correct time.
 
 use super::*;
 use crate::Loader;

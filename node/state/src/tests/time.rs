@@ -1,4 +1,4 @@
-//! Cluster time: it never goes back, and what it has ended stays ended.
+//! Cluster time never moves backward, and what has expired stays expired.
 
 use super::*;
 use curfew_model::domain::{Cause, Expired, SessionDeadline};

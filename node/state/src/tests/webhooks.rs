@@ -1,4 +1,4 @@
-//! The outbox: what each webhook hears, and what happens when a receiver is away.
+//! The outbox: what each webhook receives, and what happens when a receiver is unavailable.
 
 use super::secrets::stolen::end_stolen;
 use super::stored::own_keys::{EXPRESS, Read};

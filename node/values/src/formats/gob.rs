@@ -26,7 +26,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     let session = read_definitions(&mut parts)?;
     let mut fields = Fields::new(scan);
     if session.is_map_of_anything() {
-        // A zero is before each value that is no struct.
+        // A zero byte precedes every value that is not a struct.
         parts.reader.expect(&[0])?;
         read_map(&mut parts, &mut fields, ROOT, read_any)?;
     } else if session.is_scs() {
@@ -51,12 +51,12 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
 /// type, even within the content.
 struct GobParts<'a> {
     reader: Reader<'a>,
-    /// The number of bytes after the present part.
+    /// The number of bytes after the current part.
     left_after: usize,
 }
 
 impl GobParts<'_> {
-    /// Begins the next part. `None` if the present one is not at its end.
+    /// Starts the next part. Returns `None` if the current part has not been fully read.
     fn next(&mut self) -> Option<()> {
         if self.reader.rest().len() != self.left_after {
             return None;

@@ -23,7 +23,8 @@ pub(super) fn read<'a, 'n>(
     }
 }
 
-/// Reads a value, or the start of a group. `texts` are those so far: the format has each only once.
+/// Reads a value or the start of a group. `texts` holds the strings seen so far, because the format
+/// stores each string only once.
 fn next<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
@@ -71,7 +72,7 @@ fn object<'a>(
 ) -> Option<()> {
     match reader.byte()? {
         kind @ 0x14..=0x16 => return open(reader, tree, Kind::Object, kind - 0x14),
-        // In a format of its own.
+        // An object with custom serialization.
         kind @ 0x1d..=0x1f => skip(reader.counted(1 << (kind - 0x1d)))?,
         // The name of a case of an enumeration.
         0x27 => match reader.byte()? {

@@ -1,5 +1,5 @@
-//! The content of a field that is itself serialized. A visitor may have typed it, so only a path or
-//! the rule of a framework leads here.
+//! Parses a field whose content is itself serialized. A visitor may have typed that content, so it
+//! is parsed only if a configured path or a framework rule points to it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -46,7 +46,7 @@ pub(crate) fn read<T>(
 
 type ReadInner = for<'a, 'n> fn(&'a [u8], &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)>;
 
-/// The first bytes tell whether a text is worth decoding.
+/// The first few bytes show whether a string is worth decoding.
 fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     let mut start = [0; 48];
     let length = STANDARD.decode_slice(&text[..text.len().min(64)], &mut start);

@@ -1,8 +1,8 @@
 //! Java's object serialization (Java Object Serialization Specification, chapter 6).
 //!
-//! A stream describes its classes, so no class is loaded. An object becomes a group with its members,
-//! and with its class in `@class`, as Jackson writes it. A map or a list becomes a group with its
-//! entries. A boxed number and a wrapper of `Collections` stand for what they contain.
+//! A stream describes its own classes, so no class is loaded. An object becomes a group of its
+//! fields, with its class in `@class`, as Jackson writes it. A map or list becomes a group of its
+//! entries. Boxed numbers and `Collections` wrappers are unwrapped.
 
 use super::java_class::{Content, JavaClass};
 use crate::fields::{Fields, GroupId, NAME_MAX_BYTES, ROOT, Value};

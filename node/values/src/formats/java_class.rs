@@ -1,4 +1,4 @@
-//! The classes in a Java stream, and what the data of those in Java's own library means.
+//! The class descriptors in a Java stream, and how to interpret Java's standard library classes.
 
 use crate::fields::Value;
 

@@ -1,4 +1,4 @@
-//! JSON (RFC 8259), also with the `NaN` and `Infinity` of Python.
+//! JSON (RFC 8259), plus Python's `NaN` and `Infinity`.
 
 use crate::escapes::read_escape;
 use crate::fields::{Fields, Value};
@@ -78,7 +78,7 @@ fn next_place<'a>(
     Some(false)
 }
 
-/// Returns the next byte that is no white space, without reading it.
+/// Skips whitespace and returns the next byte without consuming it.
 fn skip_space(reader: &mut Reader) -> Option<u8> {
     while let Some(b' ' | b'\t' | b'\n' | b'\r') = reader.peek() {
         reader.byte();

@@ -105,7 +105,7 @@ impl<'a> Marshal<'a, '_> {
                 self.objects.push(None);
                 return self.tree.open(Kind::List, Some(1));
             }
-            // An object in a format of its own.
+            // An object with custom serialization.
             b'u' => {
                 self.symbol()?;
                 self.bytes()?;

@@ -1,5 +1,5 @@
-//! The formats in which frameworks store sessions. Each module reads one, and refuses a value that
-//! is damaged, too short or too long.
+//! The formats in which frameworks store sessions. Each module parses one format and rejects a
+//! value that is damaged, too short, or too long.
 
 mod gob;
 pub(crate) mod hash;
@@ -74,7 +74,7 @@ impl Format {
             [0x80, 2..=5, ..] => Self::Pickle,
             // Protocols 0 and 1 have no version. They make a dictionary and remember it.
             [b'(', b'd', b'p', b'0' | b'1', b'\n', ..] | [b'}', b'q', 0 | 1, ..] => Self::Pickle,
-            // PHP's msgpack begins each array that is no list with a mark: nothing, 1.
+            // PHP's msgpack starts every array that is not a list with a marker: nil, then 1.
             [0x80..=0x8f, 0xc0, 1, ..] | [0xde, _, _, 0xc0, 1, ..] => Self::Php,
             [4, 8, ..] => Self::Marshal,
             [0x80..=0x9f | 0xdc..=0xdf, ..] => Self::Msgpack,

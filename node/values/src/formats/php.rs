@@ -1,4 +1,5 @@
-//! PHP's formats: `serialize`, and the three of `session.serialize_handler` that use it.
+//! PHP's `serialize` format, and the three `session.serialize_handler` formats that are based on
+//! it.
 
 use super::{igbinary, json, msgpack};
 use crate::fields::{Fields, Value};
@@ -6,11 +7,12 @@ use crate::reader::Reader;
 use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
-/// How many texts may contain each other. Laravel's cache serializes a session that is a text
-/// already, and phpredis can do it once more.
+/// The maximum nesting depth of serialized strings. Laravel's cache serializes a session that is
+/// already a string, and phpredis can serialize it once more.
 const LAYERS_MAX: usize = 3;
 
-/// Reads a session, and tells whether it is inside a text. An encrypted one is incomplete.
+/// Parses a session, and reports whether it was wrapped in a string. An encrypted session is
+/// incomplete.
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool, Fields<'a, 'n>)> {
     let (mut root, mut fields) = read_by_serializer(value, scan)?;
     let is_in_text = matches!(root, Value::Text(_));
@@ -41,7 +43,7 @@ pub(crate) fn has_known_start(value: &[u8]) -> bool {
     }
 }
 
-/// Whether a text begins with a name, a bar and a value, as PHP's sessions do by default.
+/// Whether a string starts with a name, a `|`, and a value, as PHP sessions do by default.
 pub(super) fn has_variable_start(text: &[u8]) -> bool {
     let start = &text[..text.len().min(256)];
     let bar = start
@@ -109,9 +111,9 @@ pub(super) fn read_variables<'a, 'n>(
     tree.finish()
 }
 
-/// Whether a bar follows each name (`php`). Else, its length comes first (`php_binary`).
+/// Whether each name is followed by `|` (`php`) rather than preceded by its length (`php_binary`).
 ///
-/// A bar can also be part of a text that a visitor typed. But then, a quote comes before it.
+/// A `|` can also appear in a string that a visitor typed, but in that case a quote precedes it.
 fn has_bars(value: &[u8]) -> bool {
     let is_sign = |byte: &u8| matches!(byte, b'|' | b'"' | 0..=0x1f);
     value.iter().find(|byte| is_sign(byte)) == Some(&b'|')
@@ -165,7 +167,7 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
             reader.expect(b":")?;
             open(reader, tree, Kind::Object)
         }
-        // An object in a format of its own.
+        // An object with custom serialization.
         b'C' => {
             quoted(reader)?;
             reader.expect(b":")?;

@@ -1,7 +1,7 @@
-//! Python's pickle, protocols 0 to 5, as Django and older Flask-Session write it.
+//! Python's pickle, protocols 0 to 5, as Django and older versions of Flask-Session write it.
 //!
-//! A pickle is a program for a stack machine. This runs it without making an object: the stack only
-//! has texts, numbers and the ids of dictionaries and objects.
+//! A pickle is a program for a stack machine. This module runs it without constructing any objects:
+//! the stack holds only strings, numbers, and the IDs of dictionaries and objects.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::reader::{Reader, signed};
@@ -26,7 +26,7 @@ struct PickleMachine<'a, 'n> {
     fields: Fields<'a, 'n>,
     /// `None` is a mark: what lies above it belongs together.
     stack: Vec<Option<Value<'a>>>,
-    /// Values that the program uses again.
+    /// Values that the pickle refers to again later.
     memo: Vec<Value<'a>>,
     /// The id of the next dictionary or object.
     next: GroupId,
@@ -76,7 +76,7 @@ impl<'a> PickleMachine<'a, '_> {
                 let length = self.length(4)?;
                 self.push_integer(length)?;
             }
-            // `T` and `U` are the texts of Python 2.
+            // `T` and `U` are Python 2 strings.
             b'X' | b'T' => self.push_text(4)?,
             0x8c | b'U' => self.push_text(1)?,
             0x8d => self.push_text(8)?,
@@ -248,7 +248,7 @@ impl<'a> PickleMachine<'a, '_> {
     }
 }
 
-/// A number or a text of protocol 0, which writes each as a line.
+/// Parses a protocol 0 number or string, each of which is written as one line.
 fn line_value(code: u8, line: &[u8]) -> Value<'_> {
     let is_plain = line.is_ascii() && !line.contains(&b'\\');
     match (code, line) {

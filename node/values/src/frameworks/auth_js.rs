@@ -1,4 +1,4 @@
-//! Auth.js with its adapters for unstorage and Upstash. Accounts have a `userId` too.
+//! Auth.js with its unstorage and Upstash adapters. Account records also have a `userId`.
 
 use crate::fields::{Fields, ROOT, Value};
 use crate::names::AUTH_JS_SESSIONS;

@@ -1,7 +1,8 @@
-//! Tells which framework wrote a value.
+//! Detects which framework wrote a value.
 //!
-//! An application can keep typed text under a name that another framework uses. So the format counts
-//! first, then what a framework writes before any data of the application, then its other fields.
+//! An application can store user input under a name that another framework uses. Detection
+//! therefore considers the format first, then the fields that a framework writes before any
+//! application data, and finally the framework's other fields.
 
 use super::lookup::Lookup;
 use super::{auth_js, better_auth, gitea, php, roundcube, warden};

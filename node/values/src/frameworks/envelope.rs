@@ -1,5 +1,6 @@
-//! What some stores put around a session: an object with the session in one field, and times beside
-//! it. An object with any other field is a session itself, and a visitor may have typed its content.
+//! The envelope that some stores wrap around a session: an object with the session in one field and
+//! timestamps in the others. An object with any other field is itself a session, and its content
+//! may be user input.
 
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;

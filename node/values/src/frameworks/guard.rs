@@ -1,13 +1,14 @@
-//! Sessions with several logins, such as of a customer and of an administrator.
+//! Sessions with several logins, such as a customer's and an administrator's.
 
 use super::lookup::Lookup;
 use super::user_id::user_id;
 use crate::fields::Value;
 
-/// The login that counts: at the usual guard of the framework, else at the first one by name.
+/// Selects the login under the framework's default guard, or otherwise under the first guard by
+/// name.
 ///
-/// Each guard can have users of its own: customer 7 and administrator 7 are two persons. So the
-/// second one is `admin:7`.
+/// Each guard can have separate users: customer 7 and administrator 7 are different people, so the
+/// latter is identified as `admin:7`.
 pub(super) fn choose_login<'n, T: Copy>(
     logins: impl Iterator<Item = (&'n str, T)>,
     usual: &[&str],

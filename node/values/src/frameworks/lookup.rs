@@ -1,4 +1,4 @@
-//! The result of looking at a place that can have a login.
+//! The result of looking up a field that may contain a login.
 
 use super::user_id::user_id;
 use crate::fields::{Fields, GroupId, Value};

@@ -1,4 +1,4 @@
-//! Logins by OpenID Connect. The user is the claim `sub` of the ID token.
+//! OpenID Connect logins. The user is the ID token's `sub` claim.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

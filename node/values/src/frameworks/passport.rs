@@ -1,4 +1,4 @@
-//! Passport, the login of Express, Fastify and koa.
+//! Passport, the authentication library for Express, Fastify, and Koa.
 
 use super::lookup::Lookup;
 use super::user_id::user_id;
@@ -29,7 +29,7 @@ pub(super) fn user(fields: &Fields) -> Lookup {
 fn id(fields: &Fields, user: Option<Value>) -> Lookup {
     let found = match user {
         Some(Value::Group(user)) => member(fields, user).map(Lookup::Found),
-        // The whole text is no id: it can have secrets.
+        // Don't use the entire string as the ID, because it may contain secrets.
         Some(text) => in_text(fields, text, |inner| {
             member(inner, inner.top()).map_or(Lookup::Unreadable, Lookup::Found)
         }),

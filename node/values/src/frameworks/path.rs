@@ -29,7 +29,7 @@ struct PathWalk<'f> {
     layer: usize,
     /// A path that no operator has named enters no text, because a visitor may have typed that.
     is_guess: bool,
-    /// Many fields can share a group or a text. Each is visited once for each rest of the path.
+    /// Many fields can share a group or a string. Each is visited once per remaining path suffix.
     visited: BTreeSet<(FoundIdentity, Option<usize>)>,
 }
 

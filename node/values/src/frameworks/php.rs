@@ -24,7 +24,7 @@ pub(super) fn laravel_user(fields: &Fields) -> Lookup {
 }
 
 pub(super) fn symfony_user(fields: &Fields) -> Lookup {
-    // igbinary repeats a text with two bytes, so each text is read only once.
+    // igbinary can repeat a string with a two-byte reference, so parse each string only once.
     let mut ids = BTreeMap::new();
     let read = |login| match login {
         Value::Text(token) if is_token(token) => {
@@ -48,7 +48,8 @@ pub(crate) fn is_firewall(name: &str) -> bool {
     name.starts_with(SYMFONY_PREFIX)
 }
 
-/// Whether a text is a serialized object. An application can keep other texts under such a name.
+/// Whether a string is a serialized object. An application can store other strings under the same
+/// name.
 pub(super) fn is_token(text: &[u8]) -> bool {
     matches!(text, [b'O' | b'C' | b'a', b':', ..])
 }

@@ -1,4 +1,4 @@
-//! Roundcube, which stores the text of PHP's session beside a time and an address.
+//! Roundcube, which stores the serialized PHP session along with a timestamp and an IP address.
 
 use super::lookup::Lookup;
 use crate::fields::{Fields, ROOT, Value};

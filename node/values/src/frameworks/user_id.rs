@@ -1,4 +1,4 @@
-//! What the id of a user can be, as in the rest of Curfew.
+//! Validates user IDs by the same rules as the rest of Curfew.
 
 use crate::fields::Value;
 use crate::work;
@@ -7,7 +7,8 @@ const MAX_BYTES: usize = 255;
 
 /// The id of a user, if the value can be one.
 pub(crate) fn user_id(value: Value) -> Option<String> {
-    // Some formats repeat a text of any length with two bytes. An escape has up to ten bytes.
+    // Some formats can repeat a string of any length with a two-byte reference. An escape sequence
+    // is at most ten bytes.
     if value
         .stored_bytes()
         .is_some_and(|it| it.len() > 10 * MAX_BYTES)

@@ -1,4 +1,4 @@
-//! Warden, the login of Rack applications, and Devise, its most common use in Rails.
+//! Warden, the authentication library for Rack, and Devise, which builds on it in Rails.
 
 use super::guard::choose_login;
 use super::lookup::Lookup;
@@ -18,6 +18,6 @@ fn user_key<'a>(fields: &Fields<'a, '_>, login: Value<'a>) -> Option<Value<'a>> 
         return None;
     };
     let key = fields.group(login, "0")?;
-    // A key of several columns is no id.
+    // A composite key is not a user ID.
     fields.get(key, "0").filter(|_| !fields.has(key, "1"))
 }

@@ -1,4 +1,4 @@
-//! Hides the names that look like data: addresses, ids, tokens and typed text.
+//! Masks names that look like data: addresses, IDs, tokens, and user input.
 
 use super::usual;
 use crate::names::SPRING_ATTRIBUTE;

@@ -1,5 +1,5 @@
-//! Counts the names of the fields and the shapes of the keys in many sessions, and proposes settings.
-//! The result has no data.
+//! Counts the field names and key patterns across many sessions, and proposes settings. The result
+//! contains no session data.
 
 mod mask;
 mod pattern;
@@ -58,8 +58,9 @@ pub struct Surveyed {
     pub fields: Vec<SurveyedField>,
     /// Whether a bound left fields out.
     pub has_more_fields: bool,
-    /// The proposed paths of the user. Empty also if the framework's login finds these users.
-    /// Beside keys of other shapes, a path has the prefix of the sessions' keys: `sess:*=userId`.
+    /// The proposed user paths. This is also empty if the framework's built-in rule already finds
+    /// these users. If keys with other patterns exist, a path includes the session key prefix:
+    /// `sess:*=userId`.
     pub user_fields: Vec<String>,
     /// The proposed path of the browser's user agent.
     pub browser_field: Option<String>,
@@ -69,7 +70,7 @@ pub struct Surveyed {
     pub shapes: Vec<KeyShape>,
     /// Whether that bound left shapes out.
     pub has_more_shapes: bool,
-    /// The proposed patterns of keys that are no sessions. They are safe only with the exceptions.
+    /// The proposed patterns for non-session keys. They are safe only together with the exceptions.
     pub plain_patterns: Vec<String>,
     /// The patterns of keys that stay sessions, although a plain pattern matches them.
     pub plain_exceptions: Vec<String>,

@@ -1,6 +1,7 @@
-//! Makes the pattern of a key: its known words stay, and all else becomes `*`.
+//! Derives a pattern from a key by keeping known words and replacing everything else with `*`.
 //!
-//! A pattern has only letters, digits and separators beside `*`, so nothing in it needs an escape.
+//! Apart from `*`, a pattern contains only letters, digits, and separators, so it needs no
+//! escaping.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ const OWN_WORDS_MAX: usize = 3;
 /// Better Auth counts requests under an address, a bar and a route.
 pub(super) const ROUTE_COUNTER: &str = "*|/*";
 
-/// The words at the start of keys that are no data, although no list has them.
+/// Leading words in keys that are not data, even though they are not in any word list.
 pub(super) struct OwnWords<'k>(BTreeSet<&'k [u8]>);
 
 #[derive(Default)]

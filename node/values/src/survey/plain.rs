@@ -1,5 +1,5 @@
-//! Proposes the patterns of keys that are no sessions. Such a key escapes every logout, so a shape
-//! counts as one of sessions unless it clearly is not.
+//! Proposes patterns for non-session keys. Logouts don't affect such keys, so a pattern is assumed
+//! to match sessions unless it clearly does not.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Keeps a proposed path of the user away from records that are no sessions. A revocation would end
-//! them with the sessions of their user.
+//! Prevents a proposed user path from matching records that are not sessions. Otherwise, a
+//! revocation would delete those records along with the user's sessions.
 
 use std::collections::BTreeSet;
 

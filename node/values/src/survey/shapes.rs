@@ -1,4 +1,4 @@
-//! Sorts the keys of a survey by their patterns, and tells which of them are those of sessions.
+//! Groups the surveyed keys by pattern, and determines which patterns match sessions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use super::pattern::{self, OwnWords};
 use super::words::Meaning;
 use crate::{Reading, Writer};
 
-/// A longer value is no lock and no id. If it is unreadable, it can be an encrypted session.
+/// A longer value is not a lock or an ID. If it is unreadable, it may be an encrypted session.
 const SHORT_MAX_BYTES: usize = 100;
 
 /// Keys that differ only in their data.

@@ -1,6 +1,6 @@
-//! The names that applications usually give to the user, the browser and its address.
+//! The field names that applications commonly use for the user, the browser, and the IP address.
 //!
-//! The lists have the names in lowercase, without `_`, `-` and `.`.
+//! The names in these lists are lowercase, with `_`, `-`, and `.` removed.
 
 use std::net::IpAddr;
 
@@ -20,7 +20,8 @@ const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk use
 const USER_NAMES: &str = "userusername userlogin useremail username accountusername accountemail \
     metadatausername";
 
-/// The user of mod_auth_openidc. The name says nothing, so it counts only beside the claims of a login.
+/// The user field of mod_auth_openidc. The name is not distinctive, so it is recognized only
+/// alongside a login's claims.
 pub(super) const OPENIDC_USER: &str = "r";
 
 const BROWSERS: &str = "ua agent browser device";
@@ -39,7 +40,7 @@ pub(super) fn user_rank(path: &[String]) -> Option<(bool, usize)> {
     }
     let whole = plain(&path.concat());
     let whole = match whole.strip_prefix(SPRING_PRINCIPAL) {
-        // A principal that is a text can be anonymous, or typed into a form.
+        // A string principal may be anonymous or may have been typed into a form.
         Some("") => return None,
         Some(member) => format!("user{member}"),
         None => whole,

@@ -111,7 +111,7 @@ impl Sightings {
     }
 }
 
-/// Whether a group has fields, and is no list.
+/// Whether a group has named fields and is not a list.
 fn has_names(fields: &Fields, group: GroupId) -> bool {
     let mut names = fields.between(group, "", "");
     !fields.has(group, "0") && names.any(|(name, _)| name != java::CLASS)

@@ -1,4 +1,4 @@
-//! The words that programmers put into keys. Any other word can be data, such as a user's name.
+//! Words that programmers commonly use in keys. Any other word may be data, such as a username.
 
 const SESSIONS: &str = "sess session sessions sid phpsessid ticket tickets";
 
@@ -12,7 +12,7 @@ const COUNTERS: &str = "attempts count counter counters hits limit limiter limit
 
 const ONE_TIME: &str = "authorizationcode captcha nonce otp verification verifications";
 
-/// What an application keeps for good.
+/// Words for records that an application stores permanently.
 const RECORDS: &str = "account accounts article articles authenticator category client clients comment \
     comments config customer customers document documents email emails feature features file files \
     flag flags group groups index invoice item items member members message messages note notes order \

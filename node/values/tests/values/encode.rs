@@ -1,4 +1,4 @@
-//! Writes sessions in the formats of frameworks: some texts, and perhaps a login of a user.
+//! Encodes sessions in each framework's format, with some strings and an optional login.
 
 /// A framework's format.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub(super) const OWN_FIELD: &str = "user_id";
 const LARAVEL_FIELD: &str = "login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";
 
 impl Encoder {
-    /// Writes a session with these texts. The login comes after the first `before` of them.
+    /// Encodes a session with these strings. The login follows the first `before` of them.
     pub(super) fn encode(self, texts: &[Vec<u8>], user: Option<&str>, before: usize) -> Vec<u8> {
         let mut fields: Vec<_> = texts
             .iter()

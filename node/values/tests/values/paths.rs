@@ -1,4 +1,4 @@
-//! The syntax of paths, and the texts at them.
+//! Path syntax, and the strings that paths select.
 
 use curfew_values::PathError::*;
 use curfew_values::{check_path, text_at};

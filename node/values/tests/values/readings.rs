@@ -1,4 +1,4 @@
-//! A logout is never unreadable, and a login never passes as a visitor.
+//! A logout is never unreadable, and a login is never mistaken for an anonymous session.
 
 use curfew_values::{Reading, Writer};
 

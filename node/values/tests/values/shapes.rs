@@ -1,4 +1,4 @@
-//! The shapes of keys show no data, and their proposals spare sessions and records.
+//! Key patterns reveal no data, and the proposed settings are safe for sessions and other records.
 
 use curfew_values::{KeyShape, Survey, Surveyed};
 

@@ -1,4 +1,4 @@
-//! Opaque bytes of an application.
+//! Opaque application data.
 
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

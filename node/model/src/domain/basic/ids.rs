@@ -1,4 +1,4 @@
-//! Ids and hashes. Each kind has its own type, so that one cannot be used in place of another.
+//! IDs and hashes. Each kind has its own type, so that they cannot be mixed up.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,7 +12,7 @@ pub type NodeId = u64;
 /// An index of the replicated log.
 pub type LogIndex = u64;
 
-/// Why a text is not a valid id.
+/// Why a string is not a valid ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidId(pub &'static str);

@@ -1,4 +1,4 @@
-//! The values of which all records consist.
+//! The basic value types that records are built from.
 
 pub(crate) mod blob;
 pub(crate) mod ids;

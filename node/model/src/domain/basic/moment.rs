@@ -1,4 +1,4 @@
-//! Moments of cluster time, and the time that a leader writes into a log entry.
+//! Timestamps in cluster time, and the stamp that a leader writes into a log entry.
 
 use super::rfc3339;
 use crate::domain::InvalidId;

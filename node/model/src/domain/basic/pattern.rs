@@ -1,5 +1,4 @@
-//! The patterns of Redis for keys: `*`, `?`, `[abc]`, `[^a-z]`, and `\` before a character that
-//! stands for itself.
+//! Redis key patterns: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape a character.
 
 /// Whether a key fits a pattern. The time grows with the product of both lengths at most.
 #[must_use]

@@ -1,5 +1,5 @@
-//! Reads the date and time of RFC 3339, and nothing else. General libraries also accept other forms
-//! of ISO 8601, such as `2026-01-01T10Z`.
+//! A strict parser for RFC 3339 timestamps. General-purpose libraries also accept other ISO 8601
+//! forms, such as `2026-01-01T10Z`.
 
 const DAY_S: i64 = 86_400;
 const DAYS_IN_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];

@@ -1,6 +1,6 @@
-//! The rules for texts from callers, checked before a text enters the replicated state.
+//! Validates caller-supplied strings before they enter the replicated state.
 
-/// Why a text is refused, as a sentence for the caller.
+/// Why a string was rejected, as a message for the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidText(pub String);
@@ -29,11 +29,11 @@ pub fn check_reason(text: &str) -> Result<(), InvalidText> {
     check("reason", text, REASON_MAX_BYTES)
 }
 
-/// Checks a name that people choose, such as that of an API key: 1 to 64 bytes, no control
-/// characters. `member` is the JSON member or field to name in the error.
+/// Checks a user-chosen name, such as an API key's name: 1 to 64 bytes, with no control characters.
+/// `member` is the field name to use in the error.
 ///
 /// # Errors
-/// Says which rule is broken.
+/// The rule that the name violates.
 pub fn check_name(member: &str, text: &str) -> Result<(), InvalidText> {
     check(member, text, NAME_MAX_BYTES)
 }

@@ -81,8 +81,8 @@ impl ApiKey {
         self.scopes & OWN_SESSIONS != 0
     }
 
-    /// Whether the API key was created for an added application. Keys from before the application
-    /// keep their rights.
+    /// Whether the API key was created for an added application. Keys that predate the application
+    /// keep their permissions.
     #[must_use]
     pub fn is_of_application(&self) -> bool {
         self.scopes & OF_APPLICATION != 0

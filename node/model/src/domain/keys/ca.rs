@@ -1,7 +1,8 @@
-//! The CA of the cluster, which issues the certificates of the listeners, and the steps that replace it.
+//! The cluster's CA, which issues the listeners' certificates, and the steps for rotating it.
 //!
-//! While there are two CAs, each has certified the key of the other. A node shows that cross-signed
-//! certificate in its chain. So a client that trusts only one of the two connects, whichever signs.
+//! During a rotation, the two CAs cross-sign each other's keys, and nodes include the cross-signed
+//! certificate in their chain. A client that trusts only one of the CAs can therefore connect,
+//! regardless of which CA is signing.
 
 use crate::domain::{Moment, SealedSecret};
 use crate::tagged;
@@ -131,7 +132,8 @@ impl CaRing {
         has_previous.then(|| Self::new(self.signing))
     }
 
-    /// What stays after a theft: the CAs whose key only the new cluster secret has ever encrypted.
+    /// The CAs that survive a compromise: those whose key has only ever been encrypted with the new
+    /// cluster secret.
     #[must_use]
     pub fn after_theft(&self, new_secret_id: [u8; 8]) -> Option<Self> {
         let is_safe =

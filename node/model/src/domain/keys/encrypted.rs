@@ -1,9 +1,9 @@
-//! The list of all that the cluster secret encrypts in the state.
+//! Lists every kind of value in the state that is encrypted with the cluster secret.
 //!
-//! The secret encrypts only for an [`Owner`], so a new use needs a line in the list below. The
-//! compiler then asks for the rest: where the values are (`State::encrypted`), how one is replaced
-//! (`State::reseal`), and what ends after a theft (`State::end_stolen`). Rewrap, backup and restore
-//! walk the list, and know no single kind.
+//! Encryption always requires an [`Owner`], so a new use needs a line in the list below. The
+//! compiler then enforces the rest: where the values are (`State::encrypted`), how one is replaced
+//! (`State::reseal`), and what is revoked after a compromise (`State::end_stolen`). Rewrap, backup,
+//! and restore iterate over the list and have no code for individual kinds.
 
 use crate::domain::{TokenHash, WrappedSigningKey};
 use crate::tagged;

@@ -1,4 +1,4 @@
-//! Invitations: how a new node gets into the cluster.
+//! Invitations, which allow a new node to join the cluster.
 
 use crate::domain::basic::ids::public_id;
 use crate::domain::{LogIndex, Moment, SecretHash, StoreUuid};

@@ -1,4 +1,5 @@
-//! The replicated signing keys: public keys in plain form, private keys encrypted.
+//! The replicated signing keys. Public keys are stored in plaintext, and private keys are
+//! encrypted.
 
 use crate::domain::Moment;
 use crate::tagged;

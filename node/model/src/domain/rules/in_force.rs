@@ -104,7 +104,7 @@ impl PolicyInForce {
         }
     }
 
-    /// The largest `max_staleness` that a node or verifier may apply at `now`, milliseconds.
+    /// The largest `max_staleness`, in milliseconds, that a node or verifier may apply at `now`.
     #[must_use]
     pub fn max_staleness_ms(&self, now: Moment) -> u64 {
         self.lingering_staleness_ms(now)
@@ -120,7 +120,7 @@ impl PolicyInForce {
             .unwrap_or(0)
     }
 
-    /// The largest leeway that a verifier may grant a JWT at `now`, seconds.
+    /// The largest leeway, in seconds, that a verifier may grant a JWT at `now`.
     #[must_use]
     pub fn leeway_seconds(&self, now: Moment) -> u64 {
         self.lingering_at(now)
@@ -128,7 +128,7 @@ impl PolicyInForce {
             .fold(self.policy.leeway_seconds, u64::max)
     }
 
-    /// How long nodes and verifiers must remember a revocation made at `now`, milliseconds: until
+    /// How long, in milliseconds, nodes and verifiers must retain a revocation made at `now`: until
     /// no verifier can accept a JWT that it covers. `longest_jwt_seconds` is the longest lifetime
     /// of a JWT that may be valid at `now`.
     #[must_use]

@@ -1,4 +1,4 @@
-//! How long a session under a key of an application lives.
+//! Calculates the lifetime of a stored session.
 
 use crate::domain::{Moment, Policy};
 

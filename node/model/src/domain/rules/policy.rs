@@ -14,7 +14,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Preset {
-    /// 30 days, no idle time-out.
+    /// 30 days, with no idle timeout.
     #[default]
     Aal1,
     /// 24 hours, idle after one hour.
@@ -29,8 +29,8 @@ tagged! {
     pub enum RefreshByExpiredJwt {
         /// Never.
         1 => Off(()),
-        /// For this many milliseconds after its expiry. `None`: for as long as the session's idle
-        /// time-out, or for one hour if the session has none.
+        /// For this many milliseconds after it expires. If `None`, for the length of the session's
+        /// idle timeout, or for one hour if the session has none.
         2 => Within(Option<u64>),
         /// As long as the session is active.
         3 => On(()),
@@ -64,13 +64,13 @@ pub struct Policy {
     pub session_ttl_ms: u64,
     /// The longest absolute lifetime that a request may ask for, milliseconds.
     pub session_ttl_max_ms: u64,
-    /// Idle time-out of a session if its start request names none, milliseconds.
+    /// The default idle timeout in milliseconds.
     pub idle_timeout_ms: Option<u64>,
-    /// The longest idle time-out that a request may ask for, milliseconds; `None`: no limit.
+    /// The maximum idle timeout that can be requested, in milliseconds. `None` means no limit.
     pub idle_timeout_max_ms: Option<u64>,
     /// Lifetime of a JWT, seconds.
     pub jwt_ttl_seconds: u64,
-    /// Tolerance on `exp` and `iat`, seconds.
+    /// The tolerance on `exp` and `iat`, in seconds.
     pub leeway_seconds: u64,
     /// How old the state behind a `local` decision may be, milliseconds.
     pub max_staleness_ms: u64,
@@ -98,13 +98,14 @@ pub struct Policy {
     /// The most bytes of data that an application may store with a session: its attributes and claims.
     #[serde(with = "SinceOr::<15, SESSION_DATA_MAX_BYTES>")]
     pub session_data_max_bytes: u64,
-    /// The longest lifetime of the session of a visitor, who has not logged in, milliseconds.
+    /// The maximum lifetime of an anonymous session, in milliseconds.
     #[serde(with = "SinceOr::<16, VISITOR_TTL_MS>")]
     pub visitor_ttl_ms: u64,
-    /// The most sessions of visitors. A further one replaces the oldest one that was never changed.
+    /// The maximum number of anonymous sessions. At the limit, a new one evicts the oldest that was
+    /// never modified.
     #[serde(with = "SinceOr::<16, VISITORS_MAX>")]
     pub visitors_max: u64,
-    /// The most bytes of data beside all sessions.
+    /// The maximum total size of the data attached to all sessions.
     #[serde(with = "SinceOr::<16, DATA_TOTAL_MAX_BYTES>")]
     pub data_total_max_bytes: u64,
 }
@@ -163,10 +164,9 @@ impl Policy {
         }
     }
 
-    /// The longest time after its expiry in which the JWT of any session may be exchanged,
-    /// milliseconds. A key is kept this much longer than its last JWT is valid. If neither the
-    /// policy nor a limit on idle time-outs bounds the exchange, this is the longest lifetime of a
-    /// session.
+    /// The longest time, in milliseconds, for which any session's expired JWT may be exchanged. A
+    /// key is retained for this long after its last JWT expires. If neither the policy nor an idle
+    /// timeout limit bounds the exchange, this is the maximum session lifetime.
     #[must_use]
     pub fn exchange_window_max_ms(&self) -> u64 {
         match self.refresh_by_expired_jwt {

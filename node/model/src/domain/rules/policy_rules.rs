@@ -1,5 +1,4 @@
-//! The rules that a policy must keep. A cluster checks them when it forms and when its policy
-//! changes.
+//! Validation rules for a policy. A cluster checks them when it forms and when its policy changes.
 
 use super::settings::{JWT_TTL_MAX_SECONDS, TEN_YEARS_SECONDS};
 use crate::domain::{AcrTable, Policy, Preset, RefreshByExpiredJwt, SETTINGS};
@@ -116,9 +115,8 @@ impl Rules<'_> {
 
     fn idle(&mut self) {
         let ttl_max = self.policy.session_ttl_max_ms / 1000;
-        // Where applications verify JWTs themselves, a node sees a session only when its JWT is
-        // refreshed. With a shorter idle time-out, an active session could end between two
-        // refreshes.
+        // When applications verify JWTs themselves, a node sees a session only when its JWT is
+        // refreshed. With a shorter idle timeout, a session in use could expire between refreshes.
         let least = 2 * self.policy.jwt_ttl_seconds.min(JWT_TTL_MAX_SECONDS);
         let cap = self.policy.idle_timeout_max_ms.map(|ms| ms / 1000);
         if let Some(cap) = cap.filter(|cap| *cap < least) {

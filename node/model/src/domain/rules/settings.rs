@@ -1,13 +1,14 @@
-//! The table of the settings of the policy. The configuration file, the API, the CLI and the
-//! console take name, unit, range and help from here.
+//! The table of policy settings. The configuration file, the API, the CLI, and the console all get
+//! each setting's name, unit, range, and help text from here.
 //!
-//! Most settings are numbers: one line makes such a setting readable and changeable everywhere. The
-//! others have a type of their own in the API.
+//! Most settings are numbers, and one line makes such a setting readable and writable everywhere.
+//! The other settings have dedicated types in the API.
 //!
-//! To add a setting (paths are below `node/`):
+//! To add a setting (paths are relative to `node/`):
 //!
-//! 1. Add the member to `Policy` (`model/src/domain/rules/policy.rs`), with a format level as for a member
-//!    of the session (`model/src/codec/level.rs`). `SinceOr` gives a number its old value.
+//! 1. Add the field to `Policy` (`model/src/domain/rules/policy.rs`) with a format level, as for a
+//!    session field (`model/src/codec/level.rs`). `SinceOr` supplies a number's value in old
+//!    records.
 //! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
 //!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
 //!    `model/src/domain/rules/policy_rules.rs`.
@@ -59,7 +60,7 @@ pub enum SettingUnit {
 }
 
 impl SettingUnit {
-    /// Its name in texts.
+    /// The unit's name in messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -165,7 +166,7 @@ pub static SETTINGS: &[Setting] = &[
 /// The values of `audit_retention_seconds`.
 pub const AUDIT_RETENTION_SECONDS: RangeInclusive<u64> = 1..=TEN_YEARS_SECONDS;
 
-/// The settings that the cluster stores beside the policy. They are changed in the same way.
+/// The settings that the cluster stores alongside the policy. They are changed in the same way.
 pub static SETTINGS_BESIDE: &[Setting] = &[
     other("issuer", "Issuer of the JWTs"),
     other("jwt_typ", "Value of the JWT typ header: at+jwt or JWT"),

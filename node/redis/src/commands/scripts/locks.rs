@@ -1,4 +1,5 @@
-//! What the scripts of lock libraries do. The first argument is the value by which a client knows its lock.
+//! Native implementations of lock library scripts. The first argument is the value that identifies
+//! the client's lock.
 
 use super::call::ScriptCall;
 use crate::commands::call::{CommandReply, integer};
@@ -144,7 +145,7 @@ pub(super) async fn release_or_tell(script: ScriptCall<'_>) -> CommandReply {
     released.await
 }
 
-/// The shortest lifetime that is left to the locks. `lost`: the answer if the client does not hold them.
+/// Returns the shortest remaining TTL of the locks, or `lost` if the client does not hold them.
 pub(super) async fn time_left(script: ScriptCall<'_>, lost: Reply) -> CommandReply {
     let read = script
         .call

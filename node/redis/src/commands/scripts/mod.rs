@@ -1,5 +1,5 @@
-//! The scripts of lock libraries and rate limiters. Curfew runs no Lua. It knows each script by a hash of
-//! its text, and does the same itself.
+//! Emulates the scripts of lock libraries and rate limiters. Curfew does not run Lua. Instead, it
+//! recognizes each script by the hash of its source and runs a native equivalent.
 
 mod call;
 mod locks;

@@ -1,4 +1,5 @@
-//! What the scripts of rate limiters do: they count in a window of time that begins with the first count.
+//! Native implementations of rate limiter scripts, which count within a time window that starts at
+//! the first increment.
 
 use super::call::ScriptCall;
 use crate::commands::call::{CommandReply, integer};

@@ -1,6 +1,6 @@
-//! The leader's periodic work: it ends sessions that have expired, writes pending endings of
-//! revoked sessions, deletes old records, rotates and retires the signing keys, and deletes private
-//! keys that no longer sign.
+//! The leader's periodic work: expiring sessions, writing the pending endings of revoked sessions,
+//! deleting old records, rotating and retiring signing keys, and deleting private keys that no
+//! longer sign.
 
 use crate::actors::keys::successor;
 use crate::actors::proposer::Proposer;
@@ -64,7 +64,7 @@ const LEAST_MAX: u64 = 250;
 /// the next one is smaller.
 const SLOW: Duration = Duration::from_millis(50);
 
-/// Why a round ended early. The texts are for the operator.
+/// Why a round stopped early. The messages are intended for operators.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DutyError {
     /// The command was not done, or its outcome is unknown.
@@ -141,7 +141,7 @@ fn next_max(max: u64, was_slow: bool) -> u64 {
     }
 }
 
-/// Rotates the signing key. If another leader or an operator was faster, that is no error.
+/// Rotates the signing key. It is not an error if another leader or an operator rotated it first.
 async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), DutyError> {
     let made = successor(proposer, ring.clone())
         .await

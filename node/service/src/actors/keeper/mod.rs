@@ -1,6 +1,6 @@
-//! The keeper runs periodic tasks. Once a second it reports which sessions were seen and which API
-//! keys were used on this node, and writes this node's calls to the audit log. On the leader it
-//! also runs the [`duties`].
+//! The maintenance actor, which runs periodic tasks. Once per second, it reports which sessions and
+//! API keys were used on this node, and writes this node's calls to the audit log. On the leader,
+//! it also runs the [`duties`].
 
 pub(crate) mod duties;
 mod touches;
@@ -23,8 +23,8 @@ const LOG_TARGET: &str = "curfew_api::actors::keeper";
 
 /// The time between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// After a failed round, the keeper skips some rounds: first one, then twice as many each time, at
-/// most this many.
+/// The maximum number of rounds to skip after a failure. The backoff starts at one round and
+/// doubles with each failure.
 const PAUSE_ROUNDS_MAX: u32 = 16;
 
 /// A session was seen.
@@ -54,7 +54,7 @@ impl Message for WriteAudit {
     type Result = ();
 }
 
-/// The keeper of this node.
+/// This node's maintenance actor.
 pub(super) struct Maintenance {
     shared: Arc<ActorContext>,
     touches: Touches,

@@ -1,4 +1,4 @@
-//! The last-seen times that are not committed yet, and the requests that wait for them.
+//! Uncommitted last-seen times, and the requests that are waiting for them to be committed.
 
 use curfew_consensus::propose::ProposeError;
 use curfew_model::command::Touch;

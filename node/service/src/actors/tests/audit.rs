@@ -1,4 +1,4 @@
-//! Calls on their way to the audit log.
+//! Tests of the queue of calls for the audit log.
 
 use super::*;
 use curfew_model::domain::AuditRecord;

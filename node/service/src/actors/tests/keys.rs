@@ -54,7 +54,8 @@ async fn only_the_leader_rotates_when_due() {
         second.signing().map(|key| &key.kid),
         first.next().map(|key| &key.kid)
     );
-    // The key that the keeper made can be opened, and will sign after the next rotation.
+    // The key that the maintenance actor generated can be decrypted, and will sign after the next
+    // rotation.
     let opened = SigningKeys::open(&second, &house.ring).unwrap();
     assert_eq!(opened.signing_kid(), second.signing().map(|key| &*key.kid));
 }

@@ -797,7 +797,7 @@ async fn near_idle_expiry_a_touch_is_committed_first() {
             .iter_mut()
             .all(|seen| seen.as_mut().now_or_never().is_none())
     );
-    // The first entry stays in progress until the keeper has the requests of all callers.
+    // The first entry stays in progress until the maintenance actor has received every request.
     while house.actors.observe().mailbox_depth > 0 {
         tokio::task::yield_now().await;
     }
@@ -843,7 +843,8 @@ async fn failed_touch_is_reported_later() {
     house.actors.keeper_round().await;
     house.commands(|commands| commands.len() == 1).await;
     *house.proposer.fails.lock().unwrap() = None;
-    // The keeper may not have received the first result yet. Until then a round sends nothing.
+    // The maintenance actor may not have received the first result yet. Until it does, a round
+    // sends nothing.
     while house.touches().len() < 2 {
         house.actors.keeper_round().await;
     }

@@ -1,5 +1,5 @@
-//! Sessions in which one user acts as another. Each ends with the actor's own session, and the same
-//! entry reports it to the feed. There are few of them, so a wide revocation can look at all.
+//! Impersonation sessions. Each one ends with the actor's own session, and the same entry publishes
+//! that to the feed. There are few of them, so a bulk revocation can check them all.
 
 use super::session::{capped, of_session};
 use crate::State;
@@ -38,8 +38,8 @@ impl State {
         }))
     }
 
-    /// Adds the actor to a new session, and bounds its lifetime. Its idle time-out bounds the
-    /// lifetime of its JWTs, so it is not longer than that of the actor's own session either.
+    /// Adds the actor to a new session and caps its lifetime. The idle timeout is also capped at
+    /// that of the actor's own session, because it limits the lifetime of the JWTs.
     pub(crate) fn with_actor(&self, session: Session, actor: Option<Actor>) -> Session {
         let own = actor
             .as_ref()

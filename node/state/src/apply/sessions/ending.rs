@@ -1,6 +1,6 @@
-//! Writes the end of a session into its record, and reports a revocation to the feed. Also ends
-//! everything that was started or signed before an entry: after a clock recovery, a restore or a
-//! theft.
+//! Writes a session's ending into its record and publishes revocations to the feed. Also revokes
+//! everything created or signed before a given entry, after a clock recovery, a restore, or a
+//! compromise.
 
 use crate::apply::Entry;
 use crate::apply::keys::{begun, withdrawn};
@@ -92,8 +92,9 @@ impl State {
         self.indexes.bytes.add(session, bytes);
     }
 
-    /// Writes an ending into the record of a session. If a visitor's session expires, its record is
-    /// deleted: nobody asks how it ended. Sessions in which its user acts as another end with it.
+    /// Writes an ending into a session's record. An anonymous session that expires is deleted
+    /// instead, because nobody asks why it ended. Impersonation sessions started from this session
+    /// end with it.
     pub(crate) fn end(&mut self, session: &Session, ending: Ending) {
         if !self.indexes.live.contains(session.rev) {
             // This entry has ended it already: with the actor's own session, or to make room.

@@ -1,4 +1,5 @@
-//! Ends sessions before their deadline.
+//! Applies the `Revoke` command. A session that is selected individually has its ending written
+//! immediately, whereas a bulk revocation stores a single cutoff that covers all matching sessions.
 
 use super::session::of_session;
 use crate::State;
@@ -59,8 +60,8 @@ impl State {
         let Some(session) =
             session.filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
         else {
-            // The session is unknown or has ended, and that cannot change. A repetition does no
-            // harm, so the outcome need not be remembered.
+            // The session is unknown or has ended, and that cannot change. A retry is therefore
+            // harmless, so the outcome doesn't need to be remembered.
             return Ok(CommandResult::nothing());
         };
         self.has_room_for_a_revocation()?;
@@ -120,8 +121,8 @@ impl State {
         )))
     }
 
-    /// Does not visit the sessions: one cutoff covers them all, and the periodic tasks write the
-    /// endings later.
+    /// Revokes a user's sessions without iterating over them. One cutoff covers them all, and a
+    /// periodic task writes the endings into their records later.
     fn revoke_user(
         &mut self,
         entry: Entry,
@@ -137,8 +138,8 @@ impl State {
         }
         self.exclude(None, &Excluded::User(user.user_id.clone()), entry.index);
         if count == 0 {
-            // This is remembered too, because a repetition must not end sessions that start in
-            // between.
+            // Remember this outcome too, because a retry must not revoke sessions that were created
+            // in the meantime.
             return Ok(CommandResult::once(StoredOutcome::Count(0)));
         }
         let (except, except_session_id) = excepted.unzip();
@@ -167,8 +168,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Count(count)))
     }
 
-    /// Does not visit the sessions either. Start indexes rise with time, so the moment corresponds
-    /// to a start index below which all sessions are covered.
+    /// Revokes all sessions created before `moment`, also with a single cutoff. Start indexes
+    /// increase with time, so the timestamp maps to an index below which every session is covered.
     fn revoke_issued_before(
         &mut self,
         entry: Entry,
@@ -206,7 +207,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Count(count)))
     }
 
-    /// Only an active session of this user can be excepted. Any other id is ignored.
+    /// Resolves the session to exempt from a user's revocation. Only an active session of that user
+    /// can be exempted; any other ID is ignored.
     fn excepted(
         &self,
         entry: Entry,

@@ -1,7 +1,8 @@
-//! Chooses the visitors that give way to a write, and ends them only when no limit refuses it.
+//! Selects anonymous sessions to evict. Eviction happens only if the write passes every limit
+//! check.
 //!
-//! Below [`ROOM_PLAN_LEVEL`], visitors end one by one, also for a write that is then refused. Old logs
-//! and older members need that rule (G9).
+//! Below [`ROOM_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
+//! rejected. Old logs and members on older releases depend on that behavior (G9).
 
 use crate::State;
 use crate::apply::Entry;
@@ -23,11 +24,11 @@ pub(crate) const ROOM_PLAN_LEVEL: u32 = TICKETS_LEVEL;
 #[derive(Clone, Copy)]
 pub(crate) struct AddedData {
     pub(crate) bytes: usize,
-    /// The session that has the data now. It does not give way to the data, nor does its actor.
+    /// The session that currently holds the data. Neither it nor its actor's session is evicted.
     pub(crate) kept: Option<LogIndex>,
 }
 
-/// The visitors that are to give way, and what that frees.
+/// The anonymous sessions to evict, and the capacity that this frees.
 #[derive(Default)]
 struct RoomPlan {
     visitors: Vec<Arc<Session>>,
@@ -93,7 +94,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes room for more data beside a session, or refuses and ends no visitor.
+    /// Makes room for more session data, or rejects the write without evicting anything.
     pub(crate) fn make_room_for_data(
         &mut self,
         entry: Entry,

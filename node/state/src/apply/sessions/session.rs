@@ -1,5 +1,5 @@
-//! Starts sessions, and changes active ones: their texts, their factors, their expiry, and when
-//! they were last seen.
+//! Creates sessions, and updates the attributes, claims, factors, expiration time, and last-seen
+//! time of active sessions.
 
 use super::room::{AddedData, ROOM_PLAN_LEVEL};
 use crate::apply::Entry;
@@ -38,7 +38,8 @@ impl State {
         if !self.has_level(ROOM_PLAN_LEVEL) {
             self.drop_visitors_for_data(entry, added)?;
         }
-        // The log has the key of a stored visitor, encrypted. A theft must end the login too.
+        // The log contains the encrypted key of a stored anonymous session. If the login keeps that
+        // key, a compromise recovery must revoke the login too.
         let own_key = visitor
             .as_ref()
             .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
@@ -88,8 +89,9 @@ impl State {
         Ok(session)
     }
 
-    /// The visitor's session that a login ends: the one that the request names, or the one that has
-    /// the chosen token now. Refuses a token that belongs to another active session.
+    /// The anonymous session that a login replaces: either the one that the request specifies or
+    /// the one that currently has the supplied token. Rejects a token that belongs to another
+    /// active session.
     fn visitor_who_logs_in(
         &mut self,
         entry: Entry,
@@ -224,9 +226,9 @@ impl State {
         }
     }
 
-    /// If the state is full, deletes the oldest tombstones, or else sessions of visitors. Refuses if
-    /// it is still full, or if the application has too large a share of it. Only below
-    /// [`ROOM_PLAN_LEVEL`].
+    /// If the state is full, deletes the oldest tombstones, and otherwise anonymous sessions.
+    /// Rejects the command if the state is still full or the application exceeds its share. Used
+    /// only below [`ROOM_PLAN_LEVEL`].
     fn make_room(&mut self, entry: Entry, start: &Start) -> Result<(), Refusal> {
         if start.user_id.is_none() {
             self.make_room_for_a_visitor(entry)?;
@@ -456,12 +458,12 @@ impl State {
         )
     }
 
-    /// Takes every later time, even if it is later by only a millisecond. The proposing node has
-    /// already promised the idle time-out that follows from this time, perhaps without knowing that
-    /// another node also proposes one.
+    /// Accepts any later timestamp, even if it is later by only a millisecond. The proposing node
+    /// has already promised the resulting idle deadline, possibly without knowing that another node
+    /// is proposing one too.
     ///
-    /// An ended session stays ended, even if only its deadline has ended it, because other nodes
-    /// may have reported the end.
+    /// An ended session stays ended, even if it has merely passed its deadline, because other nodes
+    /// may already have reported it as expired.
     fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen: Moment) -> bool {
         let Some(old) = self.session_by_rev(rev) else {
             return false;
@@ -481,7 +483,7 @@ impl State {
     }
 }
 
-/// If the policy caps the idle time-out, a session without an idle time-out gets the cap.
+/// If the policy caps the idle timeout, a session without an idle timeout gets the cap.
 pub(crate) fn capped(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
     match (idle_timeout_ms, cap_ms) {
         (Some(own), Some(cap)) => Some(own.min(cap)),
@@ -489,7 +491,7 @@ pub(crate) fn capped(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Optio
     }
 }
 
-/// The length of the texts that a patch can make longer.
+/// The total length of the strings that a patch can grow.
 fn text_bytes(session: &Session) -> usize {
     session.attributes.len()
         + session.claims.len()

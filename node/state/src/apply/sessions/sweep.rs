@@ -1,5 +1,5 @@
-//! Periodic work that is done in chunks. It writes the endings of expired sessions and of wide
-//! revocations into the records, and deletes rows that are no longer needed.
+//! Periodic work that runs in batches. It writes endings into the records of expired and
+//! bulk-revoked sessions, and deletes rows that are no longer needed.
 
 use crate::State;
 use crate::apply::Entry;

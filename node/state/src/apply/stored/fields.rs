@@ -1,5 +1,5 @@
-//! Sets where the values of an application have the user, and gives stored sessions the users that
-//! the leader then finds in them.
+//! Configures the fields that identify the user in an application's values, and assigns stored
+//! sessions the users that the leader finds during the reindex.
 
 use super::own_key::own_key;
 use crate::State;
@@ -78,7 +78,8 @@ impl State {
         }
     }
 
-    /// The outcome counts the corrected sessions. The walk does not pass a session that has changed.
+    /// The outcome is the number of corrected sessions. The reindex does not advance past a session
+    /// that has changed since it was read.
     pub(crate) fn reread(&mut self, entry: Entry, reread: Reread) -> Outcome {
         let Some(walk) = self.walk().filter(|walk| walk.index == reread.walk) else {
             return Outcome::Count(0);

@@ -1,4 +1,4 @@
-//! Turns sessions into plain values and back, after the patterns of an application have changed.
+//! Converts sessions to non-session keys and back after an application's patterns change.
 
 use super::own_key::own_key;
 use crate::State;
@@ -35,7 +35,7 @@ impl State {
             MoveStep::ToSession(moved) => self.make_session(entry, application, moved),
             MoveStep::Done(()) => {
                 self.change_store(entry, application, |store| store.moving = None)?;
-                // The walk finds the devices and the ID tokens of the new sessions.
+                // The reindex extracts the devices and ID tokens of the new sessions.
                 self.begin_walk();
                 Ok(0)
             }

@@ -1,7 +1,8 @@
-//! Stores, renews and ends sessions under keys of an application.
+//! Saves, renews, and revokes stored sessions.
 //!
-//! A request may save what it read before its session was revoked. Such a late write must not bring
-//! the login back, and yet the same browser must be able to log in again under the same key.
+//! A request may save a value that it read before its session was revoked. Such a late save must
+//! not restore the login, but the same browser must still be able to log in again with the same
+//! key.
 
 use crate::apply::Entry;
 use crate::apply::remember::{CommandResult, Drawn};
@@ -134,9 +135,9 @@ impl State {
         Ok(version)
     }
 
-    /// The login at the provider goes on while the user stays, and when the first one appears. If the
-    /// user is the `sub` of the ID token, a value without a user may only have lost that token, but no
-    /// other user inherits the link.
+    /// The link to the provider login is kept while the user stays the same, and when the session
+    /// first gets a user. If the user is the ID token's `sub`, a value without a user may have
+    /// merely lost that token, but a different user never inherits the link.
     fn lasting_link(&self, present: &Session, put: &StoreSession) -> Option<Link> {
         let link = self.link(present.rev)?;
         let providers = self.providers_of(&put.client_id);
@@ -153,7 +154,8 @@ impl State {
         goes_on.then_some(link)
     }
 
-    /// A node that reads values by other fields would hide a login behind the walk.
+    /// A node that parsed the value with outdated fields could store a login that the reindex has
+    /// already passed.
     pub(crate) fn must_have_fields(
         &self,
         application: &str,
@@ -178,7 +180,8 @@ impl State {
         }
     }
 
-    /// Whether the walk has yet to read a session, and the write shows that its user was revoked.
+    /// Whether the reindex has not reached this session yet, and the write shows that its user was
+    /// revoked.
     fn hides_revoked_login(&self, present: &Session, put: &StoreSession) -> bool {
         let as_written = || Session {
             user_id: put.user_id.clone(),
@@ -363,7 +366,8 @@ impl State {
         present: &Session,
         put: StoreSession,
     ) -> Result<u64, Refusal> {
-        // The session would become a stored one, and so count as ended by the theft.
+        // The session would become a stored session, so the pending compromise recovery would treat
+        // it as revoked.
         if self.pending_theft_for(present.rev).is_some() {
             return Err(Refusal::Overloaded(StateLimit::PendingTheft));
         }
@@ -559,7 +563,7 @@ impl State {
         }
     }
 
-    /// Replaces the data beside an active session.
+    /// Replaces the data attached to an active session.
     pub(crate) fn put_data(
         &mut self,
         entry: Entry,
@@ -631,7 +635,7 @@ fn write_id(id: SessionId) -> u64 {
     u64::from_be_bytes(*id.0.first_chunk().expect("an id has 16 bytes"))
 }
 
-/// The ending of a visitor's session that gives way.
+/// The ending of an evicted anonymous session.
 pub(crate) fn given_way(entry: Entry) -> Ending {
     Ending {
         at: entry.at,

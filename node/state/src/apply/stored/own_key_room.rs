@@ -1,5 +1,5 @@
-//! Room for the sessions of visitors and for the data beside sessions. Visitors give way first: they
-//! are many, and a crawler can make a million of them.
+//! Frees capacity for anonymous sessions and session data. Anonymous sessions are evicted first,
+//! because they are numerous and a crawler can create a million of them.
 
 use super::own_key::given_way;
 use crate::State;
@@ -12,14 +12,15 @@ use curfew_model::domain::{Blob, LogIndex, Session, StateLimit};
 use std::sync::Arc;
 
 impl State {
-    /// Ends a visitor's session and deletes its record. The feed does not report it, because it had
-    /// no JWT.
+    /// Ends an anonymous session and deletes its record. The feed does not report this, because the
+    /// session had no JWT.
     pub(crate) fn drop_visitor(&mut self, entry: Entry, session: &Session) {
         assert!(session.user_id.is_none(), "a user's session is dropped");
         self.end(session, given_way(entry));
     }
 
-    /// Deletes the oldest session of a visitor that was never changed, or else the oldest one.
+    /// Deletes the oldest anonymous session that was never modified, or the oldest overall if all
+    /// were.
     pub(crate) fn drop_oldest_visitor(&mut self, entry: Entry) -> bool {
         let oldest = self.indexes.visitors.first().map(|(_, rev)| *rev);
         let Some(session) = oldest.and_then(|rev| self.session_by_rev(rev)) else {
@@ -54,8 +55,9 @@ impl State {
         Ok(())
     }
 
-    /// The visitors that may give way to data, in order. The session that has the data would end with
-    /// that of its actor, and an actor becomes a visitor when the fields change.
+    /// The anonymous sessions that may be evicted to make room for data, in eviction order. The
+    /// session that holds the data is excluded, and so is its actor's session, because the two end
+    /// together. An actor's session can become anonymous when the application's fields change.
     pub(crate) fn visitors_for(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let kept = data.kept;
         let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
@@ -63,7 +65,8 @@ impl State {
         all.filter(move |rev| ![kept, actor].contains(&Some(*rev)))
     }
 
-    /// Deletes sessions of visitors until the data fits. Only below the level of `sessions/room.rs`.
+    /// Deletes anonymous sessions until the data fits. Used only below the level described in
+    /// `sessions/room.rs`.
     pub(crate) fn drop_visitors_for_data(
         &mut self,
         entry: Entry,
@@ -91,7 +94,7 @@ impl State {
         }
     }
 
-    /// Writes the first data beside a session.
+    /// Writes a session's initial data.
     pub(crate) fn add_data(&mut self, rev: LogIndex, data: Blob) {
         self.write_data(SessionData {
             rev,

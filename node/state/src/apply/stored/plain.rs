@@ -1,4 +1,4 @@
-//! Writes plain values, and deletes those that have expired.
+//! Writes non-session keys and deletes expired ones.
 
 use crate::State;
 use crate::apply::Entry;

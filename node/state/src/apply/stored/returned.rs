@@ -1,5 +1,5 @@
-//! Reports a login that starts under the key of a revoked login of its user. It may be a late save that
-//! no rule could tell from a real login.
+//! Reports a login that reuses the key of the same user's revoked login. It may be a late save that
+//! no rule could distinguish from a real login.
 
 use crate::State;
 use crate::apply::Entry;

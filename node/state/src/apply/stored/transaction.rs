@@ -1,4 +1,4 @@
-//! Writes under several keys in one entry, if the sessions that the writer has read are unchanged.
+//! Writes several keys in one entry, provided that the sessions the writer read are unchanged.
 
 use crate::State;
 use crate::apply::Entry;

@@ -1,5 +1,5 @@
-//! The values that the cluster secret encrypts: how they are found and replaced, and which sessions
-//! they give away.
+//! Values encrypted with the cluster secret: how they are found and replaced, and which sessions
+//! they expose.
 
 use super::stolen::{end_stolen, showing};
 use crate::Encrypted;

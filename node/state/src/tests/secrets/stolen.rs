@@ -1,4 +1,4 @@
-//! The answer to a theft of the data and the cluster secret.
+//! Recovery from a compromise of the data and the cluster secret.
 
 use crate::tests::recover::key;
 use crate::tests::*;

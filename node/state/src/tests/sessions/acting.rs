@@ -1,4 +1,4 @@
-//! Sessions in which one user acts as another. Session 1 is always the actor's own.
+//! Impersonation sessions. Session 1 is always the actor's own.
 
 use crate::bounds::ACTING_SESSIONS_MAX;
 use crate::tests::*;
@@ -73,7 +73,8 @@ fn acting_session_ends_with_the_actors_own() {
     assert_ends(&world, &applied);
 }
 
-/// Session 2 has ended, the feed has heard of it once, and ann's own session goes on.
+/// Asserts that session 2 has ended, the feed reported it once, and ann's own session is still
+/// active.
 #[track_caller]
 fn assert_ends(world: &World, applied: &Applied) {
     let scope = RevocationScope::Session(SessionScope {

@@ -1,4 +1,4 @@
-//! What an operator learns of commands that a recovery drops.
+//! The descriptions of commands that a recovery drops.
 
 use crate::tests::stored::transactions::end;
 use crate::tests::*;

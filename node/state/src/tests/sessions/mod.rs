@@ -1,4 +1,4 @@
-//! Sessions start, change and end.
+//! Creating, updating, and ending sessions.
 
 pub(crate) mod acting;
 mod activity;

@@ -1,4 +1,4 @@
-//! Stored sessions that end before their time without a revocation.
+//! Stored sessions that end early without a revocation.
 
 use super::own_keys::{EXPRESS, GORILLA, Read};
 use crate::early_ends::EARLY_ENDS_MAX;

@@ -1,4 +1,4 @@
-//! A logout counts for sessions that the cluster finds later: by reading them again, or by an import.
+//! A logout also applies to sessions discovered later by a reindex or an import.
 
 use super::own_keys::{EXPRESS, Read, found};
 use crate::IMPORT_OPEN_MS;

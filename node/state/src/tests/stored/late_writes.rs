@@ -1,4 +1,4 @@
-//! Late writes without a user that Curfew can see: unreadable values, deleted keys, new connections.
+//! Late saves whose user Curfew cannot identify: unreadable values, deleted keys, new connections.
 
 use super::own_keys::{EXPRESS, GORILLA, PHP, Read, found};
 use crate::tests::*;

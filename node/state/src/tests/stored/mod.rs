@@ -1,4 +1,4 @@
-//! Sessions under the keys of an application.
+//! Stored sessions.
 
 mod early_ends;
 pub(crate) mod found_later;

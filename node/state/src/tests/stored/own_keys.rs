@@ -1,5 +1,4 @@
-//! Sessions under keys of an application: late writes, logins, visitors, renewals, and the data
-//! beside a session.
+//! Stored sessions: late saves, logins, anonymous sessions, renewals, and session data.
 
 use crate::tests::*;
 use curfew_model::command::{

@@ -1,4 +1,4 @@
-//! Plain values: their expiry, and what a restore, a theft and a new secret do to them.
+//! Non-session keys: expiration, and the effects of a restore, a compromise, and a new secret.
 
 use crate::tests::*;
 use curfew_model::command::{AskedLifetime, PlainChange, PlainWrite, SetPlain};

@@ -1,4 +1,4 @@
-//! Visitors give way only to a write that is done.
+//! Anonymous sessions are evicted only for a write that succeeds.
 
 use super::own_keys::{EXPRESS, Read};
 use crate::tests::*;
@@ -13,7 +13,7 @@ fn world_at(level: u32, change: impl FnOnce(&mut Policy)) -> World {
 }
 
 impl World {
-    /// Starts the sessions of visitors with these keys, each with so many bytes of data.
+    /// Creates anonymous sessions with these keys, each with `bytes` bytes of data.
     fn visit(&mut self, keys: std::ops::RangeInclusive<u8>, bytes: usize) {
         for key in keys {
             assert_eq!(
