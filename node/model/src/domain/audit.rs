@@ -192,7 +192,7 @@ impl AuditEntry {
             status: record.status,
             target: record.target.as_deref(),
         };
-        serde_json::to_string(&text).expect("texts and numbers always serialise")
+        serde_json::to_string(&text).expect("strings and numbers always serialize")
     }
 }
 

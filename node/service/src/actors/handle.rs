@@ -367,7 +367,7 @@ impl Actors {
     #[cfg(test)]
     pub(super) fn keeper_round(&self) -> impl Future<Output = ()> + use<> {
         let asked = self.keeper.send(keeper::KeeperRound);
-        async move { asked.await.expect("the keeper lives") }
+        async move { asked.await.expect("the actor is running") }
     }
 
     /// Sends a job to the session's actor. If the actor is not running, the registry on its thread

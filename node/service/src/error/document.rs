@@ -30,7 +30,7 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
         code: code.to_owned(),
         request_id: request_id.to_owned(),
     };
-    serde_json::to_string(&document).expect("texts and numbers always serialise")
+    serde_json::to_string(&document).expect("strings and numbers always serialize")
 }
 
 /// A complete HTTP 400 response for an HTTP client that connected to the wrong kind of port.

@@ -169,7 +169,7 @@ impl<'de> Deserializer<'de> for MemberDeserializer {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "the number is whole and in the range"
+            reason = "the number is an integer in range"
         )]
         match float {
             Some(number) => visitor.visit_u64(number as u64),

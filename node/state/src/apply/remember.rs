@@ -197,7 +197,7 @@ impl State {
             sealed,
         } = name;
         let earlier = self.indexes.by_scope.insert(scope, entry.index);
-        assert_eq!(earlier, None, "a keyed write is recorded twice (G7)");
+        assert_eq!(earlier, None, "an idempotent write is recorded twice (G7)");
         let row = IdempotentWrite {
             index: entry.index,
             at: entry.at,
@@ -257,7 +257,7 @@ impl State {
             assert_eq!(
                 indexed,
                 Some(row.index),
-                "the index of keyed writes lacks a row"
+                "the index of idempotent writes lacks a row"
             );
             if let (Some(_), StoredOutcome::Session(rev)) = (&row.sealed, row.answer) {
                 self.note_forgotten_token(rev);
