@@ -193,6 +193,11 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
         "describe it in settings.js"
     );
 
+    for (typed, unit) in [("1", "day"), ("2", "days")] {
+        browser.types("session_ttl_seconds", &format!("{SELECT_ALL}{typed}"));
+        assert_eq!(browser.run(lifetime), json!([typed, unit]));
+    }
+
     retype("session_ttl_seconds", "1,5");
     says("session_ttl_seconds", "Type a number");
     retype("session_ttl_seconds", "60");
@@ -264,7 +269,7 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     let looks = Looks::load();
     let closed = "!document.querySelector('dialog') && !location.hash.includes('dialog')";
     browser.waits(closed);
-    view(browser, "api-keys", "There is no application yet");
+    view(browser, "applications", "There is no application yet");
     browser.clicks("Add an application");
     browser.types("name", "shop");
     browser.types("audience", "<b>shop</b>\n");
@@ -286,7 +291,10 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     browser.clicks("Add the application");
     browser.clicks("I have stored it");
     browser.sees("Waiting for the first session");
-    view(browser, "api-keys", "shares its users with shop");
+    let current = "return document.querySelector('#menu [aria-current]').innerText";
+    assert_eq!(browser.run(current), json!("Applications"));
+    browser.clicks("Applications");
+    browser.sees("shares its users with shop");
     looks.check(browser, "applications");
 
     let key = key.as_str().expect("the API key");
@@ -302,9 +310,10 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     );
     close(browser);
 
-    let removal = "api-keys?dialog=remove-application&dialog.application=forum";
+    let removal = "applications?dialog=remove-application&dialog.application=forum";
     view(browser, removal, "Revoke its API keys first: forum");
     close(browser);
+    view(browser, "api-keys", "forum");
     let _ = browser.run("document.querySelector('[aria-label=\"Revoke forum\"]').click()");
     browser.sees("Revoke forum?");
     choose(browser);
@@ -319,7 +328,7 @@ fn shows_a_webhook(browser: &Browser, client: &RecordingClient) {
     client
         .admin(1, "POST", "/admin/v1/webhooks", Some(&webhook))
         .done("a webhook");
-    view(browser, "api-keys", "https://crm.invalid/");
+    view(browser, "applications", "https://crm.invalid/");
     client
         .admin(1, "DELETE", "/admin/v1/webhooks/crm", None)
         .done("the removal of the webhook");

@@ -86,6 +86,7 @@ fn readers_see_100000_users_and_change_none() {
         ("overview", "Newest logins"),
         ("sessions", "on any page to find"),
         ("sessions/ada", "Page 1"),
+        ("applications", "can access only its own sessions"),
         ("cluster", "1 of 1 node"),
         ("live", "Revocations"),
         ("keys", "Signs next"),

@@ -306,6 +306,7 @@ fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) 
         ("overview", "Newest logouts"),
         ("address/192.0.2.1?status=ended", "www on mmm"),
         ("live", "All sessions of www"),
+        ("applications", "There is no application yet"),
         ("keys", "Only verify"),
         ("policy", "max_staleness_ms"),
         ("api-keys", "Verifier"),

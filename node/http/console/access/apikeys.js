@@ -1,13 +1,13 @@
-// The API keys, without their secrets, by what each is for. Applications, providers and webhooks stand above them.
+// The API keys page, which lists each key with its purpose, and the dialogs that create, rotate, and revoke keys.
 
+import { href } from '../frame/address.js';
 import { change, get } from '../requests/api.js';
-import { APPLICATION_SCOPES, addButton, applicationTable, loadApplications } from './applications.js';
+import { APPLICATION_SCOPES } from './applications.js';
 import { can } from '../requests/caller.js';
 import { secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { ago, when } from '../parts/format.js';
-import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, section, table } from '../parts/parts.js';
-import { loadProvidersAndWebhooks, providersAndWebhooks } from './providers.js';
+import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, table } from '../parts/parts.js';
 
 const PATH = '/admin/v1/api-keys';
 
@@ -40,30 +40,20 @@ const purposeOf = (scopes) => PURPOSES.find(([, , of]) => String(of.toSorted()) 
 export const apiKeys = {
   title: 'API keys',
   everyMs: () => 5000,
-  load: ({ query }) =>
-    Promise.all([loadApplications(), loadProvidersAndWebhooks(), get(`${PATH}?${pageQuery(query, { limit: 50 })}`)]),
-  draw: ([applications, lists, { api_keys: all, next_cursor: next }]) => [
+  load: ({ query }) => get(`${PATH}?${pageQuery(query, { limit: 50 })}`),
+  draw: ({ api_keys: all, next_cursor: next }) => [
     heading(
       'API keys',
       'Give each program and each person a key with only the rights that it needs.',
-      addButton(),
+      can('admin:write') && opens('New API key …', 'new-api-key', {}, { class: 'main' }),
     ),
-    section(
-      'Applications',
-      { about: 'The keys of an application reach only its own sessions.' },
-      applicationTable(applications),
-    ),
-    providersAndWebhooks(lists),
-    section(
-      'All keys',
-      { action: can('admin:write') && opens('New API key …', 'new-api-key') },
-      all.length > 0
-        ? table('API keys', ['Name', 'Purpose', 'Last used', 'Expires', 'Actions'], all.map(row))
-        : empty(
-            'There is no API key besides the root key',
-            'Add an application to get its key, and keep the root key for emergencies.',
-          ),
-    ),
+    all.length > 0
+      ? table('API keys', ['Name', 'Purpose', 'Last used', 'Expires', 'Actions'], all.map(row))
+      : empty(
+          'There is no API key besides the root key',
+          h('a', { href: href('applications') }, 'Add an application'),
+          ' to get its key, and keep the root key for emergencies.',
+        ),
     pager(next),
   ],
 };

@@ -1,4 +1,5 @@
-// The applications, each with its API keys and with the other keys that reach its sessions.
+// The Applications page. It lists each application with the API keys that can access its sessions, followed by the
+// identity providers and webhooks.
 
 import { href } from '../frame/address.js';
 import { change, get } from '../requests/api.js';
@@ -9,7 +10,8 @@ import { secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { count, number } from '../parts/format.js';
 import { icon } from '../parts/icons.js';
-import { badge, check, choice, code, empty, facts, field, named, opens, table } from '../parts/parts.js';
+import { badge, check, choice, code, empty, facts, field, heading, named, opens, table } from '../parts/parts.js';
+import { loadProvidersAndWebhooks, providersAndWebhooks } from './providers.js';
 
 const PATH = '/admin/v1/applications';
 /** A list shows so many names, and counts the rest. */
@@ -24,14 +26,25 @@ export const loadApplications = async () => (await get(PATH)).applications;
 
 export const loadApplication = (name) => get(pathOf(name));
 
-export const addButton = () =>
+export const applications = {
+  title: 'Applications',
+  everyMs: () => 5000,
+  load: () => Promise.all([loadApplications(), loadProvidersAndWebhooks()]),
+  draw: ([all, lists]) => [
+    heading('Applications', "An application's API keys can access only its own sessions.", addButton()),
+    applicationTable(all),
+    providersAndWebhooks(lists),
+  ],
+};
+
+const addButton = () =>
   can('admin:write', ...APPLICATION_SCOPES) && opens('Add an application …', 'add-application', {}, { class: 'main' });
 
 /** For the overview of a cluster without users: the way to the first one. */
 export function firstSteps(all) {
   if (all.some((one) => one.sessions_with_user > 0)) return null;
   const newest = all.at(-1)?.name;
-  const picture = h('span', { class: 'avatar' }, icon('code'));
+  const picture = h('span', { class: 'avatar' }, icon('application'));
   const add = addButton() || code('curfew applications add shop');
   return h(
     'div',
@@ -47,7 +60,7 @@ export function firstSteps(all) {
   );
 }
 
-export const applicationTable = (all) =>
+const applicationTable = (all) =>
   all.length > 0
     ? table('Applications', ['Name', 'Audience', 'Its API keys', 'Other API keys', 'Actions'], all.map(row))
     : empty('There is no application yet', 'Add one for each program that logs users in.');

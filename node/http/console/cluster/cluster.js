@@ -106,7 +106,7 @@ function conditions(all) {
         'div',
         { 'data-key': 'passed' },
         folded(
-          failed.length > 0 ? `${count(passed.length, 'other check')} pass` : `All ${passed.length} checks pass`,
+          `${count(passed.length, failed.length > 0 ? 'other check' : 'check')} passed`,
           list(passed),
         ),
       ),

@@ -4,7 +4,7 @@ import { Failure, ask, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { openDialog } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
-import { UNITS, ago, count, sentence } from '../parts/format.js';
+import { UNITS, ago, count, plural, sentence } from '../parts/format.js';
 import { code, heading, problem, quiet, section } from '../parts/parts.js';
 import { redraw } from '../frame/router.js';
 import { grouped } from './settings.js';
@@ -133,7 +133,7 @@ function control(setting, id, present, error) {
     h(
       'select',
       { name: `${name}.unit`, 'aria-label': `Unit of ${label}`, oninput: edit('size'), onchange: check },
-      UNITS[unit].map(([word, size]) => option(size, word.endsWith('B') ? word : `${word}s`, entry.size)),
+      UNITS[unit].map(([word, size]) => option(size, plural(Number(entry.text), word), entry.size)),
     ),
   );
 }

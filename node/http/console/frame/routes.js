@@ -1,7 +1,7 @@
 // The menu, the views and the dialogs, each with the scopes that it needs. Every console has `admin:read`.
 
 import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from '../access/apikeys.js';
-import { APPLICATION_SCOPES, addApplication, removeApplication } from '../access/applications.js';
+import { APPLICATION_SCOPES, addApplication, applications, removeApplication } from '../access/applications.js';
 import { audit } from '../cluster/audit.js';
 import { cluster } from '../cluster/cluster.js';
 import { application } from '../access/connect.js';
@@ -26,11 +26,12 @@ export const VIEWS = {
   session: { view: session, scopes: READ, under: 'sessions' },
   receipt: { view: keptReceipt, scopes: READ, under: 'sessions' },
   live: { view: live, scopes: [], menu: 'live' },
+  applications: { view: applications, scopes: [], menu: 'application' },
+  application: { view: application, scopes: [], under: 'applications' },
   cluster: { view: cluster, scopes: [], menu: 'cluster' },
   policy: { view: policy, scopes: [], menu: 'policy' },
   keys: { view: keys, scopes: [], menu: 'key' },
   'api-keys': { view: apiKeys, scopes: [], menu: 'code' },
-  application: { view: application, scopes: [], under: 'api-keys' },
   audit: { view: audit, scopes: [], menu: 'log' },
 };
 

@@ -4,8 +4,11 @@ import { h } from './dom.js';
 
 export const number = (value) => value.toLocaleString('en');
 
+/** The form of `noun` that follows the number `value`. Unit symbols such as "KiB" have no plural. */
+export const plural = (value, noun) => (value === 1 || noun.endsWith('iB') ? noun : `${noun}s`);
+
 /** "1 node", "3 nodes". */
-export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
+export const count = (value, noun) => `${number(value)} ${plural(value, noun)}`;
 
 const AND = new Intl.ListFormat('en-GB');
 
@@ -39,7 +42,7 @@ export const unitOf = (value, kind) =>
 /** An exact amount with its unit: "30 days", "64 KiB". `kind` is a name in `UNITS`. */
 export function amount(value, kind) {
   const [unit, size] = unitOf(value, kind);
-  return unit.endsWith('B') ? `${number(value / size)} ${unit}` : count(value / size, unit);
+  return count(value / size, unit);
 }
 
 /** A duration, rounded to its largest unit: "3 minutes". */

@@ -11,6 +11,7 @@ const box = (x, y, width, height) =>
 const PATHS = {
   overview: box(4, 4, 7, 9) + box(14, 4, 6, 5) + box(4, 16, 7, 4) + box(14, 12, 6, 8),
   user: `${ring(12, 8, 3.5)}M5 20q1-5.5 7-5.5t7 5.5`,
+  application: 'M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9',
   cluster: `${box(4, 4, 16, 7)}${box(4, 13, 16, 7)}M8 7.5h.1M8 16.5h.1`,
   live: 'M3 12h4l3-7 4 14 3-7h4',
   key: `${ring(8, 15, 4)}M11 12l8-8M16 7l3 3`,

@@ -134,7 +134,7 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   const done = nodes.filter(({ applied }) => applied);
   const acked = done.reduce((sum, { verifiers }) => sum + (verifiers?.acked ?? 0), 0);
   const quick = Math.max(0, ...done.map((node) => node.refused_after_us ?? node.applied_after_us ?? 0));
-  const share = done.length === nodes.length ? count(done.length, 'node') : `${done.length} of ${nodes.length} nodes`;
+  const share = `${done.length === nodes.length ? '' : `${done.length} of `}${count(nodes.length, 'node')}`;
   const who = listed([share, ...(acked > 0 ? [count(acked, 'verifier')] : [])]);
   if (isRunning) {
     return done.length === 0
