@@ -87,7 +87,7 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
         let _ = browser.run("document.querySelector('[name=what]').focus()");
         browser.devtools("Input.insertText", &json!({ "text": text }));
         browser.presses(ENTER);
-        browser.sees(&format!("Session of {}", session.user));
+        browser.sees(&format!("Session for {}", session.user));
         let address = json!(format!("#/session/{}", session.session));
         assert_eq!(browser.run("return location.hash"), address);
     }
@@ -105,20 +105,20 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
     browser.types("what", "ann/Ö\n");
     browser.waits("document.querySelector('h1').innerText === 'Ann/ö?#'");
     browser.types("what", "gone\n");
-    browser.sees("This user has no active session.");
+    browser.sees("This user has no active sessions.");
     browser.types("what", "nobody\n");
-    browser.sees("No such user. No user id contains this text");
+    browser.sees("No such user. No user ID contains this text");
     browser.waits("document.activeElement.name === 'what'");
     browser.presses(ESCAPE);
     view(browser, "sessions/BOB", "No such user");
-    browser.sees("Similar ids");
+    browser.sees("Similar user IDs");
 }
 
 fn keeps_ids_as_text(browser: &Browser, client: &RecordingClient) {
     for user in [".", "..", "%2e%2e", "a/b", "a?b#c", "%", "+", "a b", "Zoë"] {
         let started = client.start_with(1, user, json!({})).done("a login");
         let page = format!("session/{}", started.session);
-        view(browser, &page, &format!("Session of {user}"));
+        view(browser, &page, &format!("Session for {user}"));
         let _ = browser.run("document.querySelector('main a[href^=\"#/sessions/\"]').click()");
         let title = json!(user);
         browser.waits(&format!(
@@ -128,26 +128,26 @@ fn keeps_ids_as_text(browser: &Browser, client: &RecordingClient) {
     }
     for page in ["session/..", "session/.", "session/%2e%2e"] {
         view(browser, "live", "Revocations");
-        view(browser, page, "This link has no valid id.");
+        view(browser, page, "This link contains an invalid ID.");
     }
 }
 
 fn keeps_dialogs_and_filters(browser: &Browser) {
     view(browser, "sessions/bob", "1 active session");
-    browser.clicks("End all");
-    browser.sees("End all sessions of bob?");
+    browser.clicks("Revoke all");
+    browser.sees("Revoke all sessions for bob?");
     browser.back();
     has_dialog(browser, false);
     browser.forward();
-    browser.sees("End all sessions of bob?");
+    browser.sees("Revoke all sessions for bob?");
     browser.reload();
-    browser.sees("End all sessions of bob?");
+    browser.sees("Revoke all sessions for bob?");
     close(browser);
     browser.sees("1 active session");
 
     view(browser, "audit", "Sign in");
-    browser.types("text", "end sessions\n");
-    let is_filtered = "document.querySelector('main [name=text]')?.value === 'end sessions' \
+    browser.types("text", "revoke sessions\n");
+    let is_filtered = "document.querySelector('main [name=text]')?.value === 'revoke sessions' \
                        && document.querySelectorAll('tbody tr').length === 1";
     browser.waits(is_filtered);
     browser.reload();
@@ -169,7 +169,7 @@ fn keeps_the_view_while_loading(browser: &Browser, cluster: &TestCluster) {
     );
 
     // The page was loaded after the logins, so only the node can know them.
-    browser.sees("Newest logins");
+    browser.sees("Recent logins");
     browser.waits(
         "[...document.querySelectorAll('.tile')[1].querySelectorAll('title')]
            .reduce((sum, it) => sum + (parseInt(it.textContent.split(': ')[1]) || 0), 0) === 3",
@@ -182,7 +182,7 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
         let note = format!("document.querySelector('#policy-{name}-note').innerText");
         browser.waits(&format!("{note}.includes({})", json!(text)));
     };
-    view(browser, "policy", "How long users stay logged in");
+    view(browser, "policy", "Session lifetimes");
     let lifetime = "const { elements } = document.querySelector('main form');
         return [elements.session_ttl_seconds.value, elements['session_ttl_seconds.unit'].selectedOptions[0].text]";
     assert_eq!(browser.run(lifetime), json!(["30", "days"]));
@@ -199,11 +199,11 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
     }
 
     retype("session_ttl_seconds", "1,5");
-    says("session_ttl_seconds", "Type a number");
+    says("session_ttl_seconds", "Enter a number");
     retype("session_ttl_seconds", "60");
     says(
         "session_ttl_seconds",
-        "60 days is above “Longest lifetime” (30 days)",
+        "60 days is above “Maximum session lifetime” (30 days)",
     );
     Looks::load().check(browser, "an error in the policy");
 
@@ -220,7 +220,7 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
     retype("session_ttl_seconds", "7");
     browser.sees("30 days → 7 days");
     browser.waits(
-        "document.querySelector('dialog').innerText.includes('Existing sessions keep their end')",
+        "document.querySelector('dialog').innerText.includes('Existing sessions keep their expiration time')",
     );
     browser.clicks("Save");
     browser.sees("Saved.");
@@ -238,9 +238,9 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
     has_dialog(browser, false);
     browser.clicks("API keys");
     browser.clicks("Discard and leave");
-    browser.sees("There is no API key besides the root key");
+    browser.sees("No API keys other than the root key");
     browser.back();
-    browser.sees("How long users stay logged in");
+    browser.sees("Session lifetimes");
     assert_eq!(browser.run(lifetime), json!(["7", "days"]));
 }
 
@@ -251,7 +251,7 @@ fn makes_a_key_by_purpose(browser: &Browser, client: &RecordingClient) {
     browser.waits("document.querySelector('#field-name-error').innerText.includes('64')");
     Looks::load().check(browser, "an error in a dialog");
     browser.types("name", &format!("{SELECT_ALL}help desk\n"));
-    browser.clicks("I have stored it");
+    browser.clicks("I have saved it");
     browser.sees("help desk");
     let keys = client.ask_admin(1, "GET", "/admin/v1/api-keys", None);
     assert_eq!(
@@ -269,42 +269,42 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     let looks = Looks::load();
     let closed = "!document.querySelector('dialog') && !location.hash.includes('dialog')";
     browser.waits(closed);
-    view(browser, "applications", "There is no application yet");
+    view(browser, "applications", "No applications yet");
     browser.clicks("Add an application");
     browser.types("name", "shop");
     browser.types("audience", "<b>shop</b>\n");
-    browser.sees("You see its API key only once");
+    browser.sees("The API key is shown only once");
     browser.sees("<b>shop</b>");
-    browser.sees("Can read, change or end its sessions: help desk");
+    browser.sees("Can read, update, or revoke its sessions: help desk");
     looks.check(browser, "a new application");
     let key =
         "return /^CURFEW_API_KEY=(.*)$/m.exec(document.querySelector('dialog pre').innerText)[1]";
     let key = browser.run(key);
     browser.sees("CURFEW_AUDIENCE='<b>shop</b>'");
-    browser.clicks("I have stored it");
+    browser.clicks("I have saved it");
     browser.sees("Waiting for the first session");
     browser.back();
 
     browser.clicks("Add an application");
     browser.types("name", "forum");
     let _ = browser.run("document.querySelector('[name=shares_users_with]').value = 'shop'");
-    browser.clicks("Add the application");
-    browser.clicks("I have stored it");
+    browser.clicks("Add application");
+    browser.clicks("I have saved it");
     browser.sees("Waiting for the first session");
     let current = "return document.querySelector('#menu [aria-current]').innerText";
     assert_eq!(browser.run(current), json!("Applications"));
     browser.clicks("Applications");
-    browser.sees("shares its users with shop");
+    browser.sees("shares users with shop");
     looks.check(browser, "applications");
 
     let key = key.as_str().expect("the API key");
     let shop = cluster.client("shop").with_key(key);
     let _ = shop.start_surely(1, "carol");
-    view(browser, "sessions/carol", "End all");
-    browser.clicks("End all");
+    view(browser, "sessions/carol", "Revoke all");
+    browser.clicks("Revoke all");
     browser.sees("By application: 1 in shop");
-    browser.clicks("End 1 session");
-    browser.sees("Refused everywhere after");
+    browser.clicks("Revoke 1 session");
+    browser.sees("Rejected everywhere after");
     browser.waits(
         "document.querySelector('dialog .receipt').innerText.includes('By application: 1 in shop')",
     );
@@ -318,7 +318,7 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     browser.sees("Revoke forum?");
     choose(browser);
     browser.waits(closed);
-    view(browser, removal, "Its name and its audience become free");
+    view(browser, removal, "Its name and audience can then be reused");
     choose(browser);
     browser.waits("!document.body.innerText.includes('forum')");
 }

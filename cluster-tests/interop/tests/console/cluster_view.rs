@@ -138,8 +138,8 @@ fn receipt_is_drawn_while_it_arrives() {
     client.start_surely(1, "ada");
     let paused = if cluster.wait_leader() == 3 { 2 } else { 3 };
     view(&browser, "sessions/ada", "1 active session");
-    browser.clicks("End all");
-    browser.sees("This ends 1 session");
+    browser.clicks("Revoke all");
+    browser.sees("This will revoke 1 session");
     // The page notes everything that the receipt has said.
     let _ = browser.run(
         "window.said = '';
@@ -147,20 +147,20 @@ fn receipt_is_drawn_while_it_arrives() {
            .observe(document.body, {subtree: true, childList: true, characterData: true})",
     );
     cluster.pause(paused);
-    browser.clicks("End 1 session");
+    browser.clicks("Revoke 1 session");
     browser.sees(&format!(
-        "Node {paused} did not answer; its lease has expired"
+        "Node {paused} did not respond; its lease has expired"
     ));
     cluster.resume(paused);
-    browser.sees("Refused everywhere after");
-    browser.sees("Refused on 2 of 3 nodes after");
+    browser.sees("Rejected everywhere after");
+    browser.sees("Rejected on 2 of 3 nodes after");
     let said = browser.run("return window.said");
     let said = said.as_str().expect("a text");
-    let before_the_end = said.split("Refused everywhere").next().expect("a text");
+    let before_the_end = said.split("Rejected everywhere").next().expect("a text");
     for words in [
-        "has not answered yet",
-        "Refused on 2 of 3 nodes after",
-        "Waiting for the others",
+        "has not responded yet",
+        "Rejected on 2 of 3 nodes after",
+        "Waiting for the rest",
     ] {
         assert!(before_the_end.contains(words), "{words}: {said}");
     }
@@ -170,15 +170,15 @@ fn receipt_is_drawn_while_it_arrives() {
     is_cut_off_and_back(&browser, &cluster);
 
     client.start_surely(1, "eve");
-    view(&browser, "sessions", "After a leak");
-    browser.clicks("End older sessions of all users");
+    view(&browser, "sessions", "Respond to a leak");
+    browser.clicks("Revoke older sessions for all users");
     browser.clicks("Now");
-    browser.clicks("Count them");
-    browser.sees("Consoles that were opened before that moment end too");
+    browser.clicks("Count sessions");
+    browser.sees("Earlier console sessions are also revoked");
     confirm_number(&browser);
     choose(&browser);
-    browser.sees("Your session of the console has ended");
-    browser.sees("Refused everywhere after");
+    browser.sees("Your console session has ended");
+    browser.sees("Rejected everywhere after");
 }
 
 fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
@@ -200,19 +200,19 @@ fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
     let states = "return [...document.querySelectorAll('tbody .badge')].map((it) => it.innerText)";
     assert_eq!(
         browser.run(states),
-        json!(["Cut off", "Unknown", "Unknown"])
+        json!(["Partitioned", "Unknown", "Unknown"])
     );
     Looks::load().check(browser, "a node that is cut off");
 
     browser.reload();
     browser.sees("Node 1 has been without a quorum since");
-    browser.sees("You are on node 1");
+    browser.sees("Connected to node 1");
     let has_form = "return document.querySelector('.signin') !== null";
     assert_eq!(browser.run(has_form), json!(false));
-    view(browser, "sessions/ada", "This node cannot show this now");
+    view(browser, "sessions/ada", "This page is unavailable");
 
     cluster.heal();
     cluster.all_fresh();
-    browser.sees("This user has no active session.");
+    browser.sees("This user has no active sessions.");
     browser.sees("Healthy");
 }

@@ -88,12 +88,12 @@ fn dangerous_dialogs_need_more_than_enter() {
     view("sessions/ann", "root: 1 session, 0 with a user");
     view(
         "overview?dialog=end&dialog.user=ann",
-        "Curfew sees no session of this user, but may miss some.",
+        "No sessions were found for this user, but Curfew may not have identified all of them.",
     );
     close(&browser);
     redis.ask_surely(&["DEL", "sess:unseen"]);
 
-    view("sessions", "After a leak");
+    view("sessions", "Respond to a leak");
     press_enter_again_and_again(&browser);
     has_dialog(&browser, true);
     assert!(
@@ -113,7 +113,7 @@ fn dangerous_dialogs_need_more_than_enter() {
         "Enter has withdrawn a key: {keys}"
     );
 
-    view("api-keys", "made by root");
+    view("api-keys", "created by root");
     browser.clicks("Rotate");
     has_dialog(&browser, true);
     // Without an overlap, the console's session ends at once.
@@ -123,13 +123,13 @@ fn dangerous_dialogs_need_more_than_enter() {
     choose(&browser);
     browser.presses(ESCAPE);
     cluster.resume(1);
-    browser.sees("Your session of the console has ended");
+    browser.sees("Your console session has ended");
     for _ in 0..2 {
         browser.presses(ENTER);
         browser.presses(ESCAPE);
     }
     let secret = browser.run("return document.querySelector('dialog pre').innerText");
-    browser.clicks("I have stored it");
+    browser.clicks("I have saved it");
     has_dialog(&browser, false);
     browser.waits("!location.hash.includes('dialog')");
     sign_in(
@@ -138,10 +138,10 @@ fn dangerous_dialogs_need_more_than_enter() {
         "Sign out",
     );
 
-    view("sessions", "After a leak");
-    browser.clicks("End older sessions of all users");
+    view("sessions", "Respond to a leak");
+    browser.clicks("Revoke older sessions for all users");
     browser.clicks("Now");
-    browser.clicks("Count them");
+    browser.clicks("Count sessions");
     browser.types("typed", "7");
     choose(&browser);
     assert!(
@@ -151,8 +151,8 @@ fn dangerous_dialogs_need_more_than_enter() {
     let _ = browser.run("document.querySelector('[name=typed]').value = ''");
     confirm_number(&browser);
     choose(&browser);
-    browser.sees("Refused everywhere after");
-    browser.sees("Node 1 refuses");
+    browser.sees("Rejected everywhere after");
+    browser.sees("Node 1 confirmed");
     assert!(!sessions.iter().any(|session| is_active(&session.session)));
     let complaints: Vec<String> = browser
         .complaints()

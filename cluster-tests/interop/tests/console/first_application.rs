@@ -46,16 +46,16 @@ fn console_connects_the_first_application() {
 
     browser.clicks("Add an application");
     browser.types("name", "shop\n");
-    browser.sees("Store these lines as shop.env");
+    browser.sees("Save these lines as shop.env");
     browser.sees("needs 3 nodes to survive the loss of one");
     let lines = browser.run("return document.querySelector('dialog pre').innerText");
     let mut lines = lines.as_str().expect("the lines").lines();
     let url = lines.find_map(|line| line.strip_prefix("REDIS_URL=redis://:"));
     let (key, address) = url.and_then(|it| it.split_once('@')).expect("a URL");
-    browser.clicks("I have stored it");
+    browser.clicks("I have saved it");
     browser.sees("Waiting for the first session");
     browser.sees("CURFEW_API_KEY=YOUR_API_KEY");
-    view(&browser, "overview", "shop has no user yet");
+    view(&browser, "overview", "shop has no users yet");
     browser.clicks("Connect it");
     browser.sees("Waiting for the first user");
     has_the_programs_of_the_documents(&browser);
@@ -143,11 +143,11 @@ fn saves_a_ca(browser: &Browser) {
 }
 
 fn counts_visitors_apart(browser: &Browser) {
-    view(browser, "overview", "Sessions of visitors");
-    for (at, name, count) in [(0, "users", 1), (1, "visitors", 2)] {
+    view(browser, "overview", "Anonymous sessions");
+    for (at, name, count) in [(0, "User", 1), (1, "Anonymous", 2)] {
         let tile = format!("document.querySelectorAll('.tile')[{at}]");
         browser.waits(&format!(
-            "{tile}.innerText.startsWith('Sessions of {name}\\n{count}\\n')
+            "{tile}.innerText.startsWith('{name} sessions\\n{count}\\n')
              && [...{tile}.querySelectorAll('title')].at(-1).textContent.endsWith(' GMT+9: {count} active')"
         ));
     }
@@ -173,13 +173,14 @@ fn shows_escapes(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     browser.waits("document.querySelector('h1').innerText === 'evil<U+202E>gnp.exe'");
     browser.clicks("Details");
     looks.check(browser, "escapes");
-    let _ = browser.run("document.querySelector('[aria-label=\"End Mac<U+200B>Book\"]').click()");
-    browser.sees("End the session of evil<U+202E>gnp.exe on Mac<U+200B>Book?");
+    let _ =
+        browser.run("document.querySelector('[aria-label=\"Revoke Mac<U+200B>Book\"]').click()");
+    browser.sees("Revoke the session for evil<U+202E>gnp.exe on Mac<U+200B>Book?");
     browser.waits(r"!/[\u202e\u200b\u2066\u3164]/.test(document.body.outerHTML)");
     close(browser);
-    browser.clicks("End all");
-    browser.clicks("End 1 session");
-    browser.sees("Refused everywhere after");
+    browser.clicks("Revoke all");
+    browser.clicks("Revoke 1 session");
+    browser.sees("Rejected everywhere after");
     assert_eq!(client.look(1, &evil.session, ReadLevel::Strict), Ok(false));
     close(browser);
 }

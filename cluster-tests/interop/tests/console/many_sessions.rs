@@ -25,7 +25,7 @@ const PAGES: usize = 5;
 const WORK_OF_A_PAGE_MAX: Duration = Duration::from_millis(300);
 
 /// This button leads to the search.
-const HARMLESS: [&str; 1] = ["Find"];
+const HARMLESS: [&str; 1] = ["Search"];
 /// Returns the buttons and fields of the view, without its filters.
 const CONTROLS: &str =
     "return [...document.querySelectorAll('main :is(button, input, select, textarea)')]
@@ -83,15 +83,15 @@ fn readers_see_100000_users_and_change_none() {
     keeps_the_page(&browser);
 
     for (name, text) in [
-        ("overview", "Newest logins"),
-        ("sessions", "on any page to find"),
+        ("overview", "Recent logins"),
+        ("sessions", "on any page to search"),
         ("sessions/ada", "Page 1"),
         ("applications", "can access only its own sessions"),
         ("cluster", "1 of 1 node"),
         ("live", "Revocations"),
-        ("keys", "Signs next"),
+        ("keys", "Next key"),
         ("policy", "max_staleness_ms"),
-        ("api-keys", "made by root"),
+        ("api-keys", "created by root"),
         ("audit", "POST /console/session"),
     ] {
         view(&browser, name, text);
@@ -108,13 +108,13 @@ fn readers_see_100000_users_and_change_none() {
     browser.clicks("Sign out");
     browser.sees("You have signed out.");
     sign_in(&browser, cluster.root_key(), "Sign out");
-    browser.clicks("End all");
-    browser.sees("This ends 10,000 sessions");
-    browser.clicks("End 10,000 sessions");
-    browser.sees("Refused everywhere after");
-    browser.sees("Node 1 refuses");
+    browser.clicks("Revoke all");
+    browser.sees("This will revoke 10,000 sessions");
+    browser.clicks("Revoke 10,000 sessions");
+    browser.sees("Rejected everywhere after");
+    browser.sees("Node 1 confirmed");
     close(&browser);
-    browser.sees("This user has no active session.");
+    browser.sees("This user has no active sessions.");
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }
 
@@ -122,7 +122,7 @@ fn finds_one_of_many(browser: &Browser) {
     browser.types("what", "user-0");
     browser.sees("More users");
     browser.presses(&format!("{UP}{ENTER}"));
-    browser.sees("These are the first 100.");
+    browser.sees("Showing the first 100.");
     browser.types("what", "uSER-09999");
     browser.sees("User-099997");
     browser.presses("9\n");
@@ -137,7 +137,7 @@ fn keeps_the_page(browser: &Browser) {
     let before = browser.run(first);
     browser.clicks("Details");
     browser.clicks("ses_");
-    browser.sees("Expires if unused");
+    browser.sees("Expires if idle");
     only_shows(browser, "a session");
     browser.back();
     browser.sees(&format!("Page {PAGES}"));

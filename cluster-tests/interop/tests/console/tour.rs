@@ -48,7 +48,7 @@ const HAND_OVERS: u32 = 10;
 /// Notes how long it takes from now on until the page marks a node.
 const MEASURE: &str = "const began = performance.now();
     window.marked = new Promise((resolve) => new MutationObserver((_, observer) => {
-      if (!document.body.textContent.includes('does not answer')) return;
+      if (!document.body.textContent.includes('not responding')) return;
       observer.disconnect();
       resolve(Math.round(performance.now() - began));
     }).observe(document.body, { childList: true, characterData: true, subtree: true }))";
@@ -103,7 +103,7 @@ fn console_shows_and_ends_sessions() {
         cluster.root_key(),
         "Healthy: 3 of 3 nodes, failure tolerance 1",
     );
-    browser.sees("You are on node 1");
+    browser.sees("Connected to node 1");
 
     shows_odd_texts(&browser, &looks, &client);
     opens_every_view(&browser, &looks, &client);
@@ -124,7 +124,7 @@ fn console_shows_and_ends_sessions() {
     client
         .revoke_user(2, "console:root", None)
         .done("the console's session is revoked");
-    browser.sees("Your session of the console has ended");
+    browser.sees("Your console session has ended");
 }
 
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
@@ -154,16 +154,16 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
         "document.activeElement.matches('h1') && document.activeElement.innerText === 'ada'",
     );
     pictures::save(browser, (1280, 560), "console-sessions");
-    tab_to(browser, "End MacBook Air");
+    tab_to(browser, "Revoke MacBook Air");
     browser.presses(ENTER);
-    browser.sees("End the session of ada on MacBook Air?");
+    browser.sees("Revoke the session for ada on MacBook Air?");
     looks.check(browser, "a dialog");
     browser.presses("Laptop stolen");
-    tab_to(browser, "End 1 session");
+    tab_to(browser, "Revoke 1 session");
     browser.presses(ENTER);
-    browser.sees("Refused everywhere after");
+    browser.sees("Rejected everywhere after");
     browser.sees("3 nodes and 4 verifiers confirmed it.");
-    browser.sees("Node 2 refuses, with 2 verifiers");
+    browser.sees("Node 2 confirmed, along with 2 verifiers");
     drop(verifiers);
     pictures::save(browser, PICTURE, "console-receipt");
     looks.check(browser, "a receipt");
@@ -173,7 +173,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
         (Ok(false), Ok(true))
     );
 
-    let receipt = "return document.querySelector('.receipt').innerText.split('Ended by')[0]";
+    let receipt = "return document.querySelector('.receipt').innerText.split('Revoked by')[0]";
     let link = browser.run("return document.querySelector('.share a').hash");
     let told = browser.run(receipt);
     browser.presses(ENTER);
@@ -187,19 +187,19 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     sign_in(browser, cluster.root_key(), "“Laptop stolen”");
     assert_eq!(browser.run(receipt), told);
     looks.check(browser, "a kept receipt");
-    browser.clicks("Show the session");
-    browser.sees("Session of ada");
-    browser.sees("Refused everywhere after");
+    browser.clicks("View session");
+    browser.sees("Session for ada");
+    browser.sees("Rejected everywhere after");
     looks.check(browser, "a session");
-    browser.clicks("End all others");
-    browser.sees("This ends 2 sessions");
-    browser.clicks("End 2 sessions");
+    browser.clicks("Revoke all other sessions");
+    browser.sees("This will revoke 2 sessions");
+    browser.clicks("Revoke 2 sessions");
     browser.waits("document.querySelector('dialog .share')");
-    browser.sees("2 sessions of ada");
+    browser.sees("2 sessions for ada");
     close(browser);
     browser.go("about:blank");
     browser.turns();
-    browser.sees("This user has no active session.");
+    browser.sees("This user has no active sessions.");
     view(browser, "sessions/ada?status=ended", "Receipt");
 
     view(browser, "overview", "Laptop stolen");
@@ -302,12 +302,12 @@ fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) 
         .admin(1, "POST", "/admin/v1/api-keys", Some(&key))
         .done("an API key");
     for (name, text) in [
-        ("sessions", "After a leak"),
-        ("overview", "Newest logouts"),
+        ("sessions", "Respond to a leak"),
+        ("overview", "Recent logouts"),
         ("address/192.0.2.1?status=ended", "www on mmm"),
-        ("live", "All sessions of www"),
-        ("applications", "There is no application yet"),
-        ("keys", "Only verify"),
+        ("live", "All sessions for www"),
+        ("applications", "No applications yet"),
+        ("keys", "Previous keys"),
         ("policy", "max_staleness_ms"),
         ("api-keys", "Verifier"),
         ("audit", "POST /admin/v1/api-keys"),

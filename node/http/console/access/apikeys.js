@@ -12,14 +12,14 @@ import { badge, check, empty, field, folded, heading, named, opens, pageQuery, p
 const PATH = '/admin/v1/api-keys';
 
 const SCOPES = {
-  'sessions:read': 'Check, show and list sessions',
-  'sessions:write': 'Start, change and extend sessions',
-  'sessions:revoke': 'End sessions',
-  'revocations:read': 'Follow the revocations, as a verifier does',
-  'admin:read': 'Open the console; see the cluster, the policy and the metrics',
-  'admin:write': 'Change the policy, the applications and the API keys',
+  'sessions:read': 'Validate, view, and list sessions',
+  'sessions:write': 'Create, update, and extend sessions',
+  'sessions:revoke': 'Revoke sessions',
+  'revocations:read': 'Follow the revocation feed, as a verifier does',
+  'admin:read': 'Open the console; view the cluster, policy, and metrics',
+  'admin:write': 'Manage the policy, applications, and API keys',
   'admin:members': 'Add and remove nodes',
-  'admin:keys': 'Rotate and withdraw signing keys; make backups',
+  'admin:keys': 'Rotate and withdraw signing keys; create backups',
 };
 
 /** The usual purposes: a name, what such a key may do, and its scopes. */
@@ -28,11 +28,11 @@ const PURPOSES = [
   ['Verifier', 'A service that only verifies JWTs.', ['revocations:read']],
   [
     'Support',
-    'Finds users in this console, and ends their sessions.',
+    'Finds users in this console, and revokes their sessions.',
     ['sessions:read', 'sessions:revoke', 'revocations:read', 'admin:read'],
   ],
-  ['Monitoring', 'Reads the metrics and the state of the cluster.', ['admin:read']],
-  ['Operator', 'May do everything.', Object.keys(SCOPES)],
+  ['Monitoring', 'Reads metrics and the cluster status.', ['admin:read']],
+  ['Operator', 'Has every permission.', Object.keys(SCOPES)],
 ];
 
 const purposeOf = (scopes) => PURPOSES.find(([, , of]) => String(of.toSorted()) === String(scopes.toSorted()));
@@ -44,13 +44,13 @@ export const apiKeys = {
   draw: ({ api_keys: all, next_cursor: next }) => [
     heading(
       'API keys',
-      'Give each program and each person a key with only the rights that it needs.',
+      'Give each service and each person a separate key with only the permissions they need.',
       can('admin:write') && opens('New API key …', 'new-api-key', {}, { class: 'main' }),
     ),
     all.length > 0
       ? table('API keys', ['Name', 'Purpose', 'Last used', 'Expires', 'Actions'], all.map(row))
       : empty(
-          'There is no API key besides the root key',
+          'No API keys other than the root key',
           h('a', { href: href('applications') }, 'Add an application'),
           ' to get its key, and keep the root key for emergencies.',
         ),
@@ -60,14 +60,14 @@ export const apiKeys = {
 
 function row(key) {
   const { id, name, application, scopes, expires_at: until } = key;
-  const limits = [key.own_sessions && 'own sessions only', key.new_key_at_login && 'new session id at login'];
+  const limits = [key.own_sessions && 'own sessions only', key.new_key_at_login && 'new session ID at login'];
   const button = (text, dialog, kind) =>
     opens(`${text} …`, dialog, { id }, { class: kind, 'aria-label': `${text} ${name}` });
   return [
     id,
     [
       h('strong', { title: id }, named(name)),
-      h('small', {}, application !== name && ['for ', named(application), ', '], 'made by ', named(key.created_by)),
+      h('small', {}, application !== name && ['for ', named(application), ', '], 'created by ', named(key.created_by)),
     ],
     [purposeOf(scopes)?.[0] ?? 'Other', h('small', {}, [...scopes, ...limits].filter(Boolean).join(', '))],
     key.last_used_at ? ago(key.last_used_at) : 'Never',
@@ -82,7 +82,7 @@ function row(key) {
   ];
 }
 
-const shown = (key) => secret('You see this key only once. Store it before you close this dialog.', key);
+const shown = (key) => secret('This key is shown only once. Save it before you close this dialog.', key);
 
 export function newApiKey() {
   // An API key can give only the scopes that it has.
@@ -103,11 +103,11 @@ export function newApiKey() {
   return {
     title: 'New API key',
     content: [
-      field('Name', { name: 'name', required: true, maxlength: 64 }, 'The audit log shows it for each call.'),
+      field('Name', { name: 'name', required: true, maxlength: 64 }, 'Identifies this key in the audit log.'),
       field(
         'Application (optional)',
         { name: 'application', maxlength: 64 },
-        'A key for an application that you have added reaches only its sessions. Without one, the name counts.',
+        'If you have added this application, the key can access only its sessions. Defaults to the key name.',
       ),
       h(
         'fieldset',
@@ -117,7 +117,7 @@ export function newApiKey() {
           check(name, { type: 'radio', name: 'purpose', checked: at === 0, onchange: choose(of) }, about),
         ),
       ),
-      field('Expires after, in days (optional)', { name: 'expires_in_seconds', type: 'number', min: 1, max: 3650 }),
+      field('Days until expiration (optional)', { name: 'expires_in_seconds', type: 'number', min: 1, max: 3650 }),
       folded(
         'Scopes and limits',
         h(
@@ -128,11 +128,11 @@ export function newApiKey() {
             check(scope, { name: scope, checked: purposes[0][2].includes(scope), onchange: chooseOwn }, SCOPES[scope]),
           ),
         ),
-        check('Only sessions of its own application', { name: 'own_sessions' }),
-        check('Its application gives each login a new session id', { name: 'new_key_at_login' }),
+        check('Restrict the key to the sessions of its application', { name: 'own_sessions' }),
+        check('The application generates a new session ID at each login', { name: 'new_key_at_login' }),
       ),
     ],
-    button: 'Make the key',
+    button: 'Create key',
     async act(form) {
       const { key } = await change('POST', PATH, {
         name: form.get('name').trim(),
@@ -151,11 +151,11 @@ const pathOf = (id) => `${PATH}/${encodeURIComponent(id)}`;
 const nameOf = async (id) => named((await get(pathOf(id))).api_key.name);
 
 export const rotateApiKey = async ({ id }) => ({
-  title: ['Give ', await nameOf(id), ' another secret?'],
+  title: ['Rotate ', await nameOf(id), '?'],
   content: field(
-    'The old secret stays valid for, in minutes',
+    'Minutes until the old secret expires',
     { name: 'minutes', type: 'number', min: 0, max: 10080, value: 60, required: true },
-    'Programs that use this key need the new secret by then. If the old one has leaked, type 0.',
+    'Clients that use this key must switch to the new secret by then. If the old secret has leaked, enter 0.',
   ),
   button: 'Rotate',
   danger: true,
@@ -167,7 +167,8 @@ export const rotateApiKey = async ({ id }) => ({
 export const revokeApiKey = async ({ id }) => ({
   title: ['Revoke ', await nameOf(id), '?'],
   content:
-    'The nodes refuse this key at once, and consoles that were opened with it end. Sessions that it has started stay.',
+    'Nodes will reject this key immediately, and anyone who signed in to the console with it will be signed out. ' +
+    'Sessions created with this key remain active.',
   button: 'Revoke',
   danger: true,
   act: async () => void (await change('DELETE', pathOf(id))),

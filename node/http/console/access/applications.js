@@ -50,11 +50,11 @@ export function firstSteps(all) {
     'div',
     { class: 'card row invitation', 'data-key': 'first steps' },
     newest === undefined
-      ? line(picture, 'Connect your first application', ['You get its settings and its lines of code to paste.'], add)
+      ? line(picture, 'Connect your first application', ['Add it to get its settings and sample code.'], add)
       : line(
           picture,
-          [named(newest), ' has no user yet'],
-          ['Its page has the settings and the lines of code to paste.'],
+          [named(newest), ' has no users yet'],
+          ['Open its page to copy the settings and sample code.'],
           h('a', { class: 'button', href: href('application', newest) }, 'Connect it'),
         ),
   );
@@ -62,8 +62,8 @@ export function firstSteps(all) {
 
 const applicationTable = (all) =>
   all.length > 0
-    ? table('Applications', ['Name', 'Audience', 'Its API keys', 'Other API keys', 'Actions'], all.map(row))
-    : empty('There is no application yet', 'Add one for each program that logs users in.');
+    ? table('Applications', ['Name', 'Audience', 'API keys', 'Other API keys', 'Actions'], all.map(row))
+    : empty('No applications yet', 'Add one for each website or service that logs users in.');
 
 function row(application) {
   const { name, audience, shares_users_with: sharing, api_keys: keys } = application;
@@ -72,7 +72,7 @@ function row(application) {
     name,
     [
       h('a', { href: href('application', name) }, h('strong', {}, named(name))),
-      sharing.length > 0 && h('small', {}, 'shares its users with ', names(sharing)),
+      sharing.length > 0 && h('small', {}, 'shares users with ', names(sharing)),
     ],
     named(audience),
     keys.length > 0 ? names(keys) : 'None',
@@ -92,8 +92,8 @@ function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
   if (total === 0) return 'Only the root key has access';
   return [
     badge('warn', `${count(total, 'key')} with access`),
-    reaching.length > 0 && h('small', {}, 'Can read, change or end its sessions: ', names(reaching)),
-    naming.length > 0 && h('small', {}, 'Can start sessions with its audience: ', names(naming)),
+    reaching.length > 0 && h('small', {}, 'Can read, update, or revoke its sessions: ', names(reaching)),
+    naming.length > 0 && h('small', {}, 'Can create sessions with its audience: ', names(naming)),
   ];
 }
 
@@ -103,18 +103,22 @@ export async function addApplication() {
   return {
     title: 'Add an application',
     content: [
-      h('p', {}, 'It gets its own sessions, its own user ids, and an API key that reaches only these.'),
-      field('Name', { name: 'name', required: true, maxlength: 64 }, 'Such as shop. You cannot change it later.'),
+      h('p', {}, 'Each application has its own sessions and user IDs, and an API key that can access only those.'),
+      field('Name', { name: 'name', required: true, maxlength: 64 }, 'For example, shop. It cannot be changed.'),
       field(
         'Audience (optional)',
         { name: 'audience', maxlength: 255 },
-        'Its JWTs have this in aud, and its verifiers must expect it. Without one, the name counts.',
+        'The aud claim of its JWTs, which its verifiers must expect. Defaults to the application name.',
       ),
       others.length > 0 &&
-        choice('A user id means the same person as in', 'shares_users_with', others, 'No other application'),
-      check('It gives each login a new session id', { name: 'new_key_at_login' }, 'Only for the Redis protocol.'),
+        choice('Share user IDs with', 'shares_users_with', others, 'No other application'),
+      check(
+        'The application generates a new session ID at each login',
+        { name: 'new_key_at_login' },
+        'Applies only to the Redis-compatible endpoint.',
+      ),
     ],
-    button: 'Add the application',
+    button: 'Add application',
     leadsTo: () => added && href('application', added),
     async act(form) {
       const { application, connection } = await change('POST', PATH, {
@@ -126,7 +130,7 @@ export async function addApplication() {
       added = application.name;
       const file = code(environmentFile(added));
       return secret(
-        ['You see its API key only once. Store these lines as ', file, '. The next page has the code.'],
+        ['The API key is shown only once. Save these lines as ', file, '. Sample code is on the next page.'],
         environmentLines(connection),
         caDownload(connection),
         warnings(connection),
@@ -142,7 +146,7 @@ export async function removeApplication({ application }) {
   if (keys.length > 0) return { title, content: ['Revoke its API keys first: ', names(keys), '.'] };
   return {
     title,
-    content: 'Its name and its audience become free. The node refuses this while the application has active sessions.',
+    content: 'Its name and audience can then be reused. An application with active sessions cannot be removed.',
     button: 'Remove',
     danger: true,
     act: async () => void (await change('DELETE', pathOf(name))),

@@ -15,7 +15,7 @@ export const application = {
   everyMs: () => 2000,
   load: ({ id }) => loadApplication(id),
   draw: ({ application: shown, connection }, { query }) => [
-    heading(named(shown.name), 'Paste the environment and the code, start the application, and log in.'),
+    heading(named(shown.name), 'Copy the environment variables and code, start your application, and log in.'),
     arrivals(shown),
     environment(shown.name, connection),
     code(shown.name, connection, query.code),
@@ -27,8 +27,8 @@ function arrivals({ name, sessions, sessions_with_user: withUser }) {
   const step = (level, title, text) =>
     h('li', {}, sign(level), h('div', {}, h('strong', {}, title), text && h('p', { class: 'quiet' }, text)));
   const noUser = withCode(
-    'Log in once. If users are logged in, and the application uses the Redis address, a revocation misses them: ' +
-      `run \`curfew applications fields ${shellWord(name)}\` to name the field of the user.`,
+    'Log in once. If users are already logged in through the Redis-compatible endpoint, revocations will miss them. ' +
+      `Run \`curfew applications fields ${shellWord(name)}\` to specify which field contains the user ID.`,
   );
   return h(
     'div',
@@ -42,11 +42,11 @@ function arrivals({ name, sessions, sessions_with_user: withUser }) {
       withUser > 0 &&
         step('good', 'The first user has arrived', [
           `${sessionCount(withUser)} with a user. `,
-          can('sessions:read') && h('a', { href: href('sessions') }, 'Show the newest logins'),
+          can('sessions:read') && h('a', { href: href('sessions') }, 'View recent logins'),
         ]),
       withUser === 0 &&
         (sessions > 0
-          ? step('warn', 'Curfew sees no user in its sessions', noUser)
+          ? step('warn', 'No user ID found in any session', noUser)
           : step('plain', 'Waiting for the first user')),
     ),
   );
@@ -66,7 +66,7 @@ const environment = (name, connection) =>
     'Environment',
     {
       about: [
-        'Curfew shows an API key only once. Put it in the place of YOUR_API_KEY, or get another one by Rotate in ',
+        'Replace YOUR_API_KEY with the key that you saved. Keys are shown only once, so if you lost it, rotate it in ',
         h('a', { href: href('api-keys') }, 'API keys'),
         '.',
       ],

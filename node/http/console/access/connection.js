@@ -23,7 +23,7 @@ export function caDownload(connection) {
     'p',
     { class: 'download' },
     h('a', { class: 'button', href, download }, `Download ${download}`),
-    quiet('The CA of the cluster. Put it into the folder in which the application starts.'),
+    quiet('This is the cluster CA certificate. Save it in the working directory of your application.'),
   );
 }
 

@@ -27,9 +27,9 @@ export const keys = {
       heading(
         'Signing keys',
         [
-          'The cluster changes the key every ',
+          'The cluster automatically rotates the signing key every ',
           h('a', { href: href('policy') }, every),
-          ' by itself. That logs out no user.',
+          '. Rotation does not log users out.',
         ],
         can('admin:keys') && opens('Rotate now …', 'rotate'),
       ),
@@ -39,25 +39,25 @@ export const keys = {
         signer &&
           card(
             signer,
-            'Signs now',
-            ['Took over ', ago(signer.signs_from)],
-            'Every new JWT has the signature of this key.',
+            'Current key',
+            ['Activated ', ago(signer.signs_from)],
+            'All new JWTs are signed with this key.',
             turn && age(signer, turn),
           ),
         next &&
           card(
             next,
-            'Signs next',
-            turn ? ['Takes over ', when(turn)] : 'Takes over when you rotate',
-            'Services can fetch this key already, so none is surprised by it.',
+            'Next key',
+            turn ? ['Activates ', when(turn)] : 'Activates when you rotate',
+            'This key is already published so that services can fetch it before it is used.',
           ),
       ),
       old.length > 0 &&
         section(
-          'Only verify',
-          { about: 'These keys sign no more. Their JWTs are still good.' },
+          'Previous keys',
+          { about: 'These keys no longer sign JWTs, but the JWTs that they signed are still valid.' },
           table(
-            'Keys that only verify',
+            'Previous keys',
             ['Key', 'Algorithm', 'Stopped signing', 'Retires', 'Actions'],
             old.map((key) => [
               key.kid,
@@ -71,11 +71,11 @@ export const keys = {
         ),
       gone.length > 0 &&
         section(
-          'Out of use',
-          { about: 'Nodes and verifiers refuse the JWTs of these keys.' },
+          'Retired and withdrawn keys',
+          { about: 'Nodes and verifiers reject JWTs signed with these keys.' },
           table(
-            'Keys out of use',
-            ['Key', 'Algorithm', 'State', 'Made'],
+            'Retired and withdrawn keys',
+            ['Key', 'Algorithm', 'State', 'Created'],
             gone.map((key) => [
               key.kid,
               shortId(key.kid),
@@ -113,15 +113,15 @@ export async function rotateKey() {
   const next = (await get(PATH)).keys.find(({ state }) => state === 'next');
   const isYoung = next && Date.parse(next.signs_from) > Date.now();
   return {
-    title: 'Let the next key sign now?',
+    title: 'Rotate the signing key now?',
     content: [
-      h('p', {}, 'New JWTs get the signature of the next key. Valid JWTs stay valid, and no user is logged out.'),
+      h('p', {}, 'The next key will sign all new JWTs. Existing JWTs remain valid, and no one is logged out.'),
       isYoung &&
         check(
-          'Rotate although the next key is new',
+          'Rotate even though the next key is new',
           { name: 'force', required: true },
-          `It has been public for ${duration(Math.max(1, (Date.now() - Date.parse(next.created_at)) / 1000))}. ` +
-            'A service without a Curfew verifier may not have fetched it yet, and refuses new JWTs until it does.',
+          `It has been published for ${duration(Math.max(1, (Date.now() - Date.parse(next.created_at)) / 1000))}. ` +
+            'A service without a Curfew verifier may not have fetched it yet, and will reject new JWTs until it does.',
         ),
     ],
     button: 'Rotate',
@@ -132,7 +132,7 @@ export async function rotateKey() {
 
 export async function withdrawKey({ kid }) {
   const key = (await get(PATH)).keys.find((one) => one.kid === kid);
-  if (!key) throw new Failure(404, 'unknown_key', 'The cluster has no such signing key.');
+  if (!key) throw new Failure(404, 'unknown_key', 'Signing key not found.');
   return {
     title: 'Withdraw this key?',
     content: [
@@ -140,8 +140,8 @@ export async function withdrawKey({ kid }) {
       h(
         'p',
         {},
-        'Do this if the key has leaked. Nodes and verifiers refuse all of its JWTs at once. ' +
-          'The sessions stay: each client gets a new JWT for its session token.',
+        'Withdraw a key if it has leaked. Nodes and verifiers will immediately reject every JWT that it signed. ' +
+          'Sessions remain active, and clients can exchange their session tokens for new JWTs.',
       ),
       field('Reason (optional)', { name: 'reason', maxlength: 255 }),
     ],

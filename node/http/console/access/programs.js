@@ -237,9 +237,9 @@ SESSION_ENGINE = "django.contrib.sessions.backends.cache"`;
 const FLASK_STORE = `app.config["SESSION_TYPE"] = "redis"
 app.config["SESSION_REDIS"] = sentinels.master_for(service, **options)`;
 
-const REPOSITORY = 'URL is that of the Git repository of Curfew, or `file:///PATH` for a clone on this machine.';
+const REPOSITORY = 'Replace URL with the URL of the Curfew Git repository, or with `file:///PATH` for a local clone.';
 const npmInstall = (packages) => `Run \`npm install ${packages}\`. ${REPOSITORY}`;
-const AS_MODULE = ' The code is an ES module: in a new project, run `npm pkg set type=module`.';
+const AS_MODULE = ' The code is an ES module, so in a new project, run `npm pkg set type=module`.';
 const PIP = `Run \`pip install "git+URL#subdirectory=clients/python"\`. ${REPOSITORY}`;
 const logIn = (port) => ` Log in with \`curl -X POST localhost:${port}/login\`.`;
 const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; set +a\`, then run \`${command}\`.`;
@@ -250,8 +250,8 @@ const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; se
  */
 export const WAYS = [
   {
-    title: 'With the package',
-    about: 'For a new login. The application checks each session in memory.',
+    title: 'With the SDK',
+    about: 'For a new login flow. The application verifies sessions in memory.',
     frameworks: [
       {
         id: 'express',
@@ -304,46 +304,47 @@ export const WAYS = [
     ],
   },
   {
-    title: 'With the Redis address',
-    about: 'For an application that has sessions already. Only its store changes.',
+    title: 'With the Redis-compatible endpoint',
+    about: 'For an application that already uses sessions. Only the session store changes.',
     needs: 'REDIS_SENTINELS',
-    otherwise: 'These lines need the Redis protocol and its Sentinels. Start each node with `curfew serve --redis`.',
+    otherwise: 'This code requires the Redis and Sentinel listeners. Start each node with `curfew serve --redis`.',
     frameworks: [
       {
         id: 'redis-express',
         title: 'Express',
-        before: 'With `express-session`, `connect-redis` and `redis`.' + AS_MODULE,
-        listings: [['The client', NODE_CLIENT]],
-        after: 'The store is `new RedisStore({ client })`. Start the application with `node --env-file=ENV_FILE`.',
+        before: 'Requires `express-session`, `connect-redis`, and `redis`.' + AS_MODULE,
+        listings: [['Redis client', NODE_CLIENT]],
+        after: 'Use `new RedisStore({ client })` as the store. Start the application with `node --env-file=ENV_FILE`.',
       },
       {
         id: 'redis-fastify',
         title: 'Fastify',
         before:
-          'With `@fastify/session`, `connect-redis` and `redis`. `store` is `new RedisStore({ client })`.' + AS_MODULE,
+          'Requires `@fastify/session`, `connect-redis`, and `redis`. Set `store` to `new RedisStore({ client })`.' +
+          AS_MODULE,
         listings: [
-          ['The client', NODE_CLIENT],
-          ['The sessions', FASTIFY_STORE],
+          ['Redis client', NODE_CLIENT],
+          ['Session setup', FASTIFY_STORE],
         ],
         after: 'Start the application with `node --env-file=ENV_FILE`.',
       },
       {
         id: 'redis-django',
         title: 'Django',
-        before: 'With `redis`. The sessions need a cache of their own, and the engine `cache`.',
+        before: 'Requires `redis`. Sessions need a dedicated cache and the `cache` session engine.',
         listings: [
-          ['The client, in settings.py', PYTHON_CLIENT],
-          ['The sessions, below it', DJANGO_STORE],
+          ['Redis client, in settings.py', PYTHON_CLIENT],
+          ['Session setup, below the client', DJANGO_STORE],
         ],
         after: start('python manage.py runserver'),
       },
       {
         id: 'redis-flask',
         title: 'Flask',
-        before: 'With `Flask-Session` and `redis`.',
+        before: 'Requires `Flask-Session` and `redis`.',
         listings: [
-          ['The client', PYTHON_CLIENT],
-          ['The sessions, before Session(app)', FLASK_STORE],
+          ['Redis client', PYTHON_CLIENT],
+          ['Session setup, before Session(app)', FLASK_STORE],
         ],
         after: start('flask run'),
       },

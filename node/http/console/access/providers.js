@@ -12,7 +12,7 @@ const TEST = { patience: 30000 };
 const PAUSES = {
   gone: 'The receiver responded with 410',
   restored: 'The cluster was restored',
-  stolen: 'Its secret was stolen. Run `curfew webhooks rotate`',
+  stolen: 'Its secret was compromised. Run `curfew webhooks rotate`',
 };
 
 const pathOf = (name) => `/admin/v1/webhooks/${encodeURIComponent(name)}`;
@@ -29,10 +29,10 @@ export const loadProvidersAndWebhooks = () => Promise.all(['providers', 'webhook
 export const providersAndWebhooks = ([providers, webhooks]) => [
   providers.length > 0 &&
     section(
-      'Providers',
-      { about: 'A logout at a login provider ends the linked sessions.' },
+      'Identity providers',
+      { about: 'Logging out at an identity provider revokes the linked sessions.' },
       table(
-        'Providers',
+        'Identity providers',
         ['Name', 'Issuer and logout URL', 'Linked sessions', 'Last success', 'Last error'],
         providers.map(providerRow),
       ),
@@ -90,19 +90,19 @@ function webhookRow(webhook) {
 
 export const testWebhook = ({ webhook }) => ({
   title: ['Test ', named(webhook), '?'],
-  content: 'This node sends one message of the type webhook.test to the receiver.',
-  button: 'Send the test',
+  content: 'This node will send one webhook.test message to the receiver.',
+  button: 'Send test message',
   async act() {
     const { delivered, error } = await ask(`${pathOf(webhook)}/test`, undefined, TEST);
     return delivered
-      ? h('p', { role: 'status' }, 'The receiver has accepted the message.')
-      : problem(new Error(`The test has failed: ${error}`));
+      ? h('p', { role: 'status' }, 'The receiver accepted the message.')
+      : problem(new Error(`The test failed: ${error}`));
   },
 });
 
 export const resumeWebhook = ({ webhook }) => ({
   title: ['Resume ', named(webhook), '?'],
-  content: 'The leader sends the waiting messages now. Do not resume if this cluster is a restored copy for a test.',
+  content: 'The leader will send the queued messages. Do not resume if this cluster was restored only for testing.',
   button: 'Resume',
   act: async () => void (await change('POST', `${pathOf(webhook)}/resume`)),
 });

@@ -18,32 +18,32 @@ const CALLS = [
   [/^POST .*\/applications$/, 'Add an application'],
   [/^DELETE .*\/applications\//, 'Remove an application'],
   [/^GET |\/(explain|search)$/, 'Read'],
-  [/\/(revoke|end)$|^DELETE \/v1\/sessions/, 'End sessions'],
-  [/^POST \/v1\/sessions$/, 'Start a session'],
+  [/\/(revoke|end)$|^DELETE \/v1\/sessions/, 'Revoke sessions'],
+  [/^POST \/v1\/sessions$/, 'Create a session'],
   [/\/policy$/, 'Change the policy'],
-  [/^POST .*\/api-keys$/, 'Make an API key'],
+  [/^POST .*\/api-keys$/, 'Create an API key'],
   [/\/api-keys\/.*\/rotate$/, 'Rotate an API key'],
   [/\/api-keys\//, 'Revoke an API key'],
   [/\/keys\/rotate$/, 'Rotate the signing key'],
   [/\/withdraw$/, 'Withdraw a signing key'],
   [/\/invitations/, 'Change an invitation'],
   [/\/cluster\//, 'Change the cluster'],
-  [/\/backup/, 'Make a backup'],
+  [/\/backup/, 'Create a backup'],
 ];
 
 const callOf = ({ method, path }) => `${method} ${path}`;
-const meaning = (entry) => CALLS.find(([pattern]) => pattern.test(callOf(entry)))?.[1] ?? 'Other call';
+const meaning = (entry) => CALLS.find(([pattern]) => pattern.test(callOf(entry)))?.[1] ?? 'Other request';
 
 export const audit = {
   title: 'Audit log',
   everyMs: () => 5000,
   load: ({ query }) => newest(query),
   draw: ({ entries, next }, { query }) => [
-    heading('Audit log', 'Who has changed what, from where. What you only look at in the console is not recorded.'),
+    heading('Audit log', 'Who changed what, and from where. Viewing pages in the console is not recorded.'),
     filters(query),
     entries.length > 0
-      ? table('Calls, the newest first', ['What', 'Target', 'Who', 'Result', 'When'], entries.map(row))
-      : empty(next ? 'None among these entries. Look at the next page.' : 'There is no such entry.'),
+      ? table('Requests, newest first', ['Action', 'Target', 'Caller', 'Result', 'Time'], entries.map(row))
+      : empty(next ? 'No matches so far. Go to the next page to search older entries.' : 'No matching entries'),
     pager(next),
   ],
 };
@@ -80,9 +80,9 @@ function filters({ key, text, refused }) {
   return h(
     'form',
     { class: 'filters', onsubmit: submit, role: 'search', 'aria-label': 'Filters', 'data-key': 'filters' },
-    field('Text', { name: 'text', value: text, maxlength: 255, placeholder: 'a user, a reason, an address …' }),
-    field('Name of the API key', { name: 'key', value: key, maxlength: 64 }),
-    check('Only refused calls', {
+    field('Text', { name: 'text', value: text, maxlength: 255, placeholder: 'User, reason, or IP address' }),
+    field('API key name', { name: 'key', value: key, maxlength: 64 }),
+    check('Rejected requests only', {
       name: 'refused',
       checked: Boolean(refused),
       onchange: ({ target }) => target.form.requestSubmit(),
@@ -111,7 +111,7 @@ const row = (entry) => [
   ],
   [named(entry.key_name), h('small', { class: 'cut', title: entry.client }, entry.client)],
   entry.status < 400
-    ? h('span', { class: 'quiet whole', title: `HTTP ${entry.status}` }, 'Done')
-    : [badge('bad', entry.status < 499 ? 'Refused' : 'Failed'), h('small', {}, `${entry.status} ${entry.code ?? ''}`)],
+    ? h('span', { class: 'quiet whole', title: `HTTP ${entry.status}` }, 'Succeeded')
+    : [badge('bad', entry.status < 499 ? 'Rejected' : 'Failed'), h('small', {}, `${entry.status} ${entry.code ?? ''}`)],
   ago(entry.at),
 ];

@@ -26,7 +26,7 @@ export const cluster = {
       heading('Cluster', null, can('admin:members') && !health.outage && opens('Invite nodes …', 'invite')),
       verdictCard(false),
       seen && section('Nodes', {}, members(seen.members)),
-      health.conditions.length > 0 && section('Checks of this node', {}, conditions(health.conditions)),
+      health.conditions.length > 0 && section('Health checks on this node', {}, conditions(health.conditions)),
       invitations.length > 0 && section('Invitations', {}, invited(invitations)),
       seen && !health.outage && section('Consensus', {}, h('div', { class: 'card row' }, consensus(seen))),
     ];
@@ -40,35 +40,35 @@ function members(all) {
     const { node_id: id, voter, unreachable_since: since } = member;
     // What a silent node said last is not true any more.
     const answers = member.reachable && !health.outage;
-    const role = isLeading(member) ? 'Leader' : !voter ? 'Learner, no vote' : answers ? 'Follower' : 'Voter';
+    const role = isLeading(member) ? 'Leader' : !voter ? 'Learner (non-voting)' : answers ? 'Follower' : 'Voter';
     return [
       String(id),
-      [h('strong', { class: 'whole' }, `Node ${id}`), h('small', {}, role, id === health.nodeId && ' (you are here)')],
+      [h('strong', { class: 'whole' }, `Node ${id}`), h('small', {}, role, id === health.nodeId && ' (this node)')],
       [
         badge(...memberState(member)),
         !health.outage &&
           member.reachable === false &&
-          h('small', {}, 'does not answer', since && ['; last heard ', ago(since)]),
+          h('small', {}, 'not responding', since && ['; last seen ', ago(since)]),
       ],
-      [code(member.api), answers && member.version && h('small', {}, `Release ${member.version}`)],
+      [code(member.api), answers && member.version && h('small', {}, `Version ${member.version}`)],
       answers ? replication(member, head) : '–',
       answers && member.backups ? backup(member.backups) : '–',
       may && opens('Manage …', 'manage', { node: id }, { class: 'small', 'aria-label': `Manage node ${id}` }),
     ];
   };
-  return table('Nodes of the cluster', ['Node', 'State', 'Address', 'Log', 'Last backup', 'Actions'], all.map(row));
+  return table('Cluster nodes', ['Node', 'State', 'Address', 'Log', 'Last backup', 'Actions'], all.map(row));
 }
 
 function replication({ matched_index: matched, lag_ms: lag, clock_offset_ms: offset, round_trip_us: trip }, head) {
   const missing = head - (matched ?? head);
   return [
-    missing > 0 ? `${number(missing)} behind` : 'Complete',
+    missing > 0 ? `${number(missing)} behind` : 'Caught up',
     h(
       'small',
       {},
       [
         lag !== null && `lag ${lag} ms`,
-        offset !== null && `clock ${offset} ms`,
+        offset !== null && `clock offset ${offset} ms`,
         trip >= 1000 && `round trip ${Math.round(trip / 1000)} ms`,
       ]
         .filter(Boolean)
@@ -122,22 +122,22 @@ function invited(all) {
     `${used} of ${uses}`,
     named(by),
     when(until),
-    can('admin:members') && status === 'open' && opens('Take back …', 'take-back', { id }, { class: 'small' }),
+    can('admin:members') && status === 'open' && opens('Revoke …', 'take-back', { id }, { class: 'small' }),
   ];
   return table(
     'Invitations for new nodes',
-    ['Invitation', 'Status', 'Used', 'Made by', 'Ends', 'Actions'],
+    ['Invitation', 'Status', 'Used', 'Created by', 'Expires', 'Actions'],
     all.map(row),
   );
 }
 
 const consensus = ({ cluster_id: id, term, node, recent_leaders: leaders }) =>
   facts([
-    ['Cluster id', code(id)],
+    ['Cluster ID', code(id)],
     ['Term', number(term)],
-    ['Log entries applied here', number(node.applied_index)],
+    ['Applied log index', number(node.applied_index)],
     [
-      'Leaders that this node saw',
+      'Leaders seen by this node',
       leaders
         .slice(0, 5)
         .map((leader) =>

@@ -16,23 +16,23 @@ const CHANGES = {
     button: 'Make leader',
     question: (id) => `Make node ${id} the leader?`,
     scope: 'admin:write',
-    effect: 'Logins and logouts wait for a moment while the leadership moves.',
+    effect: 'Logins and logouts pause briefly while leadership is transferred.',
     fits: ({ voter, role, reachable }) => voter && reachable && role !== 'leader',
     request: (id) => ['POST', `${PATH}/leader/transfer`, { node_id: id }],
   },
   promote: {
     button: 'Promote',
-    question: (id) => `Give node ${id} a vote?`,
+    question: (id) => `Promote node ${id} to voter?`,
     scope: 'admin:members',
-    effect: 'The node gets a vote. Each login needs a majority of the voters.',
+    effect: 'The node becomes a voter. Each login requires a majority of the voters.',
     fits: ({ voter }) => !voter,
     request: (id) => ['POST', `${PATH}/members/${id}/promote`],
   },
   demote: {
     button: 'Demote',
-    question: (id) => `Take the vote of node ${id}?`,
+    question: (id) => `Demote node ${id} to learner?`,
     scope: 'admin:members',
-    effect: 'The node loses its vote. It stays a member and answers requests.',
+    effect: 'The node stops voting, but remains a member and continues to serve requests.',
     fits: ({ voter }) => voter,
     request: (id) => ['POST', `${PATH}/members/${id}/demote`],
   },
@@ -41,7 +41,7 @@ const CHANGES = {
     question: (id) => `Remove node ${id}?`,
     scope: 'admin:members',
     danger: true,
-    effect: 'The node leaves for good. To come back, its machine has to join with an empty data directory.',
+    effect: 'The node is removed permanently. Its machine can rejoin only with an empty data directory.',
     fits: () => true,
     request: (id) => ['DELETE', `${PATH}/members/${id}`],
   },
@@ -51,7 +51,7 @@ const CHANGES = {
 async function member(node) {
   const { members } = await get(PATH);
   const found = members.find(({ node_id: id }) => String(id) === node);
-  if (!found) throw new Failure(404, 'unknown_member', 'The cluster has no such node.');
+  if (!found) throw new Failure(404, 'unknown_member', 'This node is not a member of the cluster.');
   return [found, members.filter((other) => other !== found)];
 }
 
@@ -61,18 +61,18 @@ export async function manageMember({ node }) {
     h('li', {}, line(null, title, [effect], opens(`${title} …`, ...dialog, { class: 'small' })));
   const possible = Object.entries(CHANGES).filter(([, one]) => can(one.scope) && one.fits(found));
   const items = [
-    can('admin:members') && item('Replace', 'Another machine takes the place of this node.', 'replace', { node }),
+    can('admin:members') && item('Replace', 'Replace this node with another machine.', 'replace', { node }),
     ...possible.map(([what, { button, effect }]) => item(button, effect, 'change', { node, what })),
   ].filter(Boolean);
   return {
     title: `Manage node ${found.node_id}`,
     content:
-      items.length > 0 ? h('ul', { class: 'card list' }, items) : 'Your API key can change nothing of this node.',
+      items.length > 0 ? h('ul', { class: 'card list' }, items) : 'Your API key is not permitted to change this node.',
   };
 }
 
 export async function changeMember({ node, what }) {
-  if (!Object.hasOwn(CHANGES, what)) throw new Failure(404, 'no_route', 'This link names no change of a node.');
+  if (!Object.hasOwn(CHANGES, what)) throw new Failure(404, 'no_route', 'This link does not specify a valid action.');
   const [[{ node_id: id }], { question, effect, button, danger, request }] = [await member(node), CHANGES[what]];
   return { title: question(id), content: effect, button, danger, act: async () => void (await change(...request(id))) };
 }
@@ -82,7 +82,7 @@ export async function replaceMember({ node }) {
   const [{ node_id: id }, others] = await member(node);
   const option = (other) => [
     other.node_id,
-    `node ${other.node_id} at ${other.api}${other.voter ? '' : ', no vote yet'}`,
+    `node ${other.node_id} at ${other.api}${other.voter ? '' : ' (learner)'}`,
   ];
   return {
     title: `Replace node ${id}`,
@@ -90,12 +90,12 @@ export async function replaceMember({ node }) {
       h(
         'ol',
         {},
-        h('li', {}, 'Choose ', h('strong', {}, 'Invite nodes …'), ' on this page, and copy the code.'),
-        h('li', {}, 'On the new machine, run ', code('curfew join'), ', and enter the code.'),
-        h('li', {}, 'Come back here, and choose the new node.'),
-        h('li', {}, `Stop node ${id}, and delete its data directory. Its id can never be used again.`),
+        h('li', {}, 'Select ', h('strong', {}, 'Invite nodes …'), ' on this page and copy the code.'),
+        h('li', {}, 'On the new machine, run ', code('curfew join'), ' and enter the code.'),
+        h('li', {}, 'Return to this dialog and select the new node.'),
+        h('li', {}, `Stop node ${id} and delete its data directory. Its ID cannot be reused.`),
       ),
-      choice(`The node that takes the place of node ${id}`, 'by', others.map(option)),
+      choice(`Replacement for node ${id}`, 'by', others.map(option)),
     ],
     button: 'Replace',
     danger: true,
@@ -104,9 +104,9 @@ export async function replaceMember({ node }) {
 }
 
 export const takeBack = ({ id }) => ({
-  title: 'Take the invitation back?',
-  content: ['No further node can join with the invitation ', code(id), '. Nodes that have joined stay.'],
-  button: 'Take back',
+  title: 'Revoke this invitation?',
+  content: ['No more nodes can join with invitation ', code(id), '. Nodes that already joined are not affected.'],
+  button: 'Revoke',
   danger: true,
   act: async () => void (await change('DELETE', `${PATH}/invitations/${encodeURIComponent(id)}`)),
 });
@@ -115,20 +115,20 @@ export const invite = () => ({
   title: 'Invite nodes',
   content: [
     field('Number of nodes', { name: 'uses', type: 'number', min: 1, max: 9, value: 1, required: true }),
-    field('Valid for, in minutes', { name: 'minutes', type: 'number', min: 1, max: 1440, value: 10, required: true }),
+    field('Valid for (minutes)', { name: 'minutes', type: 'number', min: 1, max: 1440, value: 10, required: true }),
   ],
-  button: 'Make the invitation',
+  button: 'Create invitation',
   async act(form) {
     const seconds = Number(form.get('minutes')) * 60;
     const body = { uses: Number(form.get('uses')), expires_in_seconds: seconds };
     const { code: invitation, addresses } = await change('POST', `${PATH}/invitations`, body);
-    const about = ['Run ', code('curfew join'), ' on the new machine, and enter this code. You see it only once.'];
+    const about = ['Run ', code('curfew join'), ' on the new machine and enter this code. It is shown only once.'];
     return secret(
       about,
       invitation,
       facts([
         ['Valid for', amount(seconds, 'seconds')],
-        ['Leads to', addresses.join(', ')],
+        ['Cluster addresses', addresses.join(', ')],
       ]),
     );
   },

@@ -38,19 +38,19 @@ export const overview = {
     heading('Overview'),
     verdictCard(true),
     activity?.applications && !health.outage && firstSteps(activity.applications),
-    activity && health.outage && h('p', { class: 'quiet' }, `The figures below are from ${clock(activity.now)}.`),
+    activity && health.outage && h('p', { class: 'quiet' }, `The data below is from ${clock(activity.now)}.`),
     activity &&
       h(
         'div',
         { class: 'tiles', 'data-key': 'tiles' },
-        level('Sessions of users', activity, ofUsers),
-        activity.points.some(ofVisitors) && level('Sessions of visitors', activity, ofVisitors),
+        level('User sessions', activity, ofUsers),
+        activity.points.some(ofVisitors) && level('Anonymous sessions', activity, ofVisitors),
         tile(`Logins ${period(activity)}`, number(activity.logins), counts(activity, 'logins')),
         tile(`Logouts ${period(activity)}`, number(activity.logouts), counts(activity, 'logouts')),
         health.cluster?.term && lastBackup(backups(health.cluster)),
       ),
     health.cluster?.stored_sessions &&
-      section('Sessions by the Redis protocol', {}, storedSessions(health.cluster.stored_sessions)),
+      section('Stored sessions (Redis protocol)', {}, storedSessions(health.cluster.stored_sessions)),
     activity &&
       can('sessions:read') &&
       h('div', { class: 'halves', 'data-key': 'newest' }, newestLogins(activity), newestLogouts(activity)),
@@ -85,9 +85,9 @@ export const period = ({ since, now }) =>
   Date.parse(now) - Date.parse(since) < HOUR_MS - 60000 ? `since ${clock(since)}` : 'in the last hour';
 
 function backupState({ isScheduled, isOld, hasFailed }) {
-  if (hasFailed) return ['bad', 'The last try has failed.'];
-  if (isOld) return ['warn', 'That is more than a day.'];
-  return isScheduled ? ['good', 'The nodes make backups on a schedule.'] : ['plain', 'No node has a schedule.'];
+  if (hasFailed) return ['bad', 'The last attempt failed.'];
+  if (isOld) return ['warn', 'It is more than a day old.'];
+  return isScheduled ? ['good', 'Backups run on a schedule.'] : ['plain', 'No backups are scheduled.'];
 }
 
 function lastBackup(known) {
@@ -115,16 +115,16 @@ export function newestLogins({ newest_logins: logins, since }) {
       line(
         deviceIcon(device),
         [userLink(device.user_id), ' ', quiet('on ', named(deviceName(device)))],
-        deviceFacts(device).some(Boolean) ? deviceFacts(device) : [['Started by ', named(device.application)]],
+        deviceFacts(device).some(Boolean) ? deviceFacts(device) : [['Created by ', named(device.application)]],
         quiet(ago(device.started_at)),
       ),
     );
   return section(
-    'Newest logins',
+    'Recent logins',
     {},
     logins.length > 0
       ? list(logins.slice(0, NEWEST_MAX).map(login))
-      : empty(`No login since ${clock(since)}`, 'This node lists the logins that it has seen since it started.'),
+      : empty(`No logins since ${clock(since)}`, 'Only logins since this node started are listed.'),
   );
 }
 
@@ -144,15 +144,15 @@ function newestLogouts({ newest_logouts: logouts, since }) {
             device ? ['on ', named(deviceName(device))] : sessions !== null && `(${sessionCount(sessions)})`,
           ),
         ],
-        [kept ? receiptLink(kept) : ['Ended by ', endedBy({ by, reason })], reason && named(reason)],
+        [kept ? receiptLink(kept) : ['Revoked by ', endedBy({ by, reason })], reason && named(reason)],
         quiet(ago(at)),
       ),
     );
   return section(
-    'Newest logouts',
+    'Recent logouts',
     {},
     logouts.length > 0
       ? list(logouts.map(logout))
-      : empty(`No logout since ${clock(since)}`, 'This node lists the logouts that it has seen since it started.'),
+      : empty(`No logouts since ${clock(since)}`, 'Only logouts since this node started are listed.'),
   );
 }

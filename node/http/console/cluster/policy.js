@@ -31,7 +31,7 @@ export const policy = {
     const groups = grouped(settings);
     shown = { policy: values, settings: groups.flatMap(([, some]) => some) };
     return [
-      heading('Policy', [`The rules of all nodes. Version ${version}, saved `, ago(since), '.']),
+      heading('Policy', [`These settings apply to all nodes. Version ${version}, saved `, ago(since), '.']),
       h(
         'form',
         { class: 'policy', onsubmit: review, novalidate: true, 'data-key': 'policy' },
@@ -79,7 +79,7 @@ function row(setting) {
         { id: `${id}-note`, 'aria-live': 'polite' },
         error
           ? h('small', { class: 'error' }, sentence(error))
-          : isChanged && h('small', {}, typeof present !== 'object' && `Now: ${inWords(setting, present)}. `, effect),
+          : isChanged && h('small', {}, typeof present !== 'object' && `Current: ${inWords(setting, present)}. `, effect),
       ),
     ),
   );
@@ -132,7 +132,7 @@ function control(setting, id, present, error) {
     input,
     h(
       'select',
-      { name: `${name}.unit`, 'aria-label': `Unit of ${label}`, oninput: edit('size'), onchange: check },
+      { name: `${name}.unit`, 'aria-label': `Unit for ${label}`, oninput: edit('size'), onchange: check },
       UNITS[unit].map(([word, size]) => option(size, plural(Number(entry.text), word), entry.size)),
     ),
   );

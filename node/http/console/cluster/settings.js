@@ -3,70 +3,70 @@
 // Each has a `label`, says `about` what it is, and which `effect` a change has on whom. `none` names the absent value,
 // `options` the values to choose from. A setting that is missing here stands under "Other", with the node's own help.
 
-const NEW_ONLY = 'Applies to new sessions. Existing sessions keep their end.';
-const AT_ONCE = 'Applies at once, on all nodes.';
+const NEW_ONLY = 'Applies to new sessions. Existing sessions keep their expiration time.';
+const AT_ONCE = 'Applies immediately on all nodes.';
 
 const GROUPS = [
   [
-    'How long users stay logged in',
+    'Session lifetimes',
     {
       session_ttl_seconds: {
-        label: 'Lifetime of a session',
-        about: 'After this time, the user logs in again, unless the application asks for another.',
+        label: 'Default session lifetime',
+        about: 'How long a user stays logged in, unless the application requests a different lifetime.',
         effect: NEW_ONLY,
       },
       session_ttl_max_seconds: {
-        label: 'Longest lifetime',
-        about: 'No application can ask for more.',
-        effect: 'Applies to new sessions, and to an existing one when its application extends it.',
+        label: 'Maximum session lifetime',
+        about: 'Applications cannot request a longer lifetime.',
+        effect: 'Applies to new sessions, and to existing sessions when they are extended.',
       },
       idle_timeout_seconds: {
-        label: 'Idle time-out',
-        about: 'A session ends when it was not used for so long.',
+        label: 'Idle timeout',
+        about: 'A session expires if it is not used for this long.',
         none: 'None',
-        effect: 'Applies to new sessions. Existing sessions keep their time-out, or none.',
+        effect: 'Applies to new sessions. Existing sessions keep their current idle timeout, if any.',
       },
       idle_timeout_max_seconds: {
-        label: 'Longest idle time-out',
-        about: 'No application can ask for more, or for none.',
+        label: 'Maximum idle timeout',
+        about: 'Applications cannot request a longer idle timeout or disable it.',
         none: 'No limit',
-        effect: 'Applies to new sessions, and to an existing one when its application extends it.',
+        effect: 'Applies to new sessions, and to existing sessions when they are extended.',
       },
       visitor_ttl_seconds: {
-        label: 'Lifetime for visitors',
-        about: 'For the session of a visitor who has not logged in.',
+        label: 'Anonymous session lifetime',
+        about: 'Applies to the sessions of visitors who have not logged in.',
         effect: NEW_ONLY,
       },
     },
   ],
   [
-    'How soon a logout holds',
+    'How quickly revocations take effect',
     {
       max_staleness_ms: {
-        label: 'Longest delay during a fault',
-        about: 'After this time, every node and every verifier refuses an ended session, also if nodes or the network fail.',
+        label: 'Maximum staleness',
+        about: 'All nodes and verifiers reject a revoked session within this time, even if nodes or the network fail.',
         effect:
-          'Applies to all nodes and verifiers. With less, they refuse good sessions sooner when the network is slow.',
+          'Applies to all nodes and verifiers. A lower value makes them reject valid sessions sooner on slow networks.',
       },
       jwt_ttl_seconds: {
-        label: 'Lifetime of a JWT',
-        about: 'A service without a Curfew verifier accepts an ended session for so long.',
-        effect: 'The next JWT of each session has the new lifetime. With less, applications ask for JWTs more often.',
+        label: 'JWT lifetime',
+        about: 'A service without a Curfew verifier accepts a revoked session for up to this long.',
+        effect: 'Applies to the next JWT for each session. With a lower value, applications request JWTs more often.',
       },
       refresh_by_expired_jwt: {
-        label: 'Exchange of an expired JWT',
-        about: 'Whether an application gets a new JWT for one that has expired.',
+        label: 'Refresh with an expired JWT',
+        about: 'Whether an application can exchange an expired JWT for a new one.',
         options: [
           ['off', 'Never'],
-          ['within', 'Within the idle time-out'],
+          ['within', 'Within the idle timeout'],
           ['on', 'While the session is active'],
         ],
-        effect: 'Applies at once to all JWTs. While the exchange is allowed, a JWT in a log file is a credential.',
+        effect: 'Applies immediately to all JWTs. While refresh is allowed, a JWT in a log file is a credential.',
       },
       leeway_seconds: {
-        label: 'Allowed clock difference',
+        label: 'Allowed clock skew',
         about: 'How far the clocks of nodes and services may differ.',
-        effect: 'Applies at once. A service whose clock differs by more refuses good JWTs.',
+        effect: 'Applies immediately. A service with more clock skew than this rejects valid JWTs.',
       },
     },
   ],
@@ -74,23 +74,23 @@ const GROUPS = [
     'Devices and factors',
     {
       sessions_per_user_max: {
-        label: 'Devices of one user',
-        about: 'The most active sessions that a user may have.',
+        label: 'Maximum sessions per user',
+        about: 'How many active sessions a user can have at a time.',
         none: 'No limit',
-        effect: "No session ends now. The limit applies at each user's next login.",
+        effect: "No sessions are revoked now. The limit applies at each user's next login.",
       },
       sessions_per_user_mode: {
-        label: 'At that limit',
+        label: 'When a user reaches the limit',
         about: 'What happens when the user logs in on one more device.',
         options: [
-          ['evict_oldest', 'End the oldest session'],
-          ['refuse', 'Refuse the login'],
+          ['evict_oldest', 'Revoke the oldest session'],
+          ['refuse', 'Reject the login'],
         ],
         effect: 'Applies to the next login of each user.',
       },
       rotate_on_reauthentication: {
-        label: 'New token after a new factor',
-        about: 'A stolen session token then does not gain the new factor.',
+        label: 'Rotate the token when a factor is added',
+        about: 'Prevents a stolen session token from gaining the new factor.',
         options: [
           [true, 'Yes'],
           [false, 'No'],
@@ -100,36 +100,36 @@ const GROUPS = [
       acr: {
         label: 'Assurance levels',
         about: 'The combinations of factors that reach aal2 and aal3, as JSON.',
-        effect: 'Applies at once. Users whose factors fall short have to log in again for pages that need the level.',
+        effect: 'Applies immediately. Users who no longer meet a level must log in again for pages that require it.',
       },
     },
   ],
   [
-    'Signing of JWTs',
+    'JWT signing',
     {
       key_rotation_seconds: {
-        label: 'Change the key every',
-        about: 'How long a key signs before the next one takes over.',
-        effect: 'Applies to the key that signs now. No user is logged out.',
+        label: 'Key rotation interval',
+        about: 'How long a signing key is used before the next one replaces it.',
+        effect: 'Applies to the current signing key. No one is logged out.',
       },
       key_lead_seconds: {
-        label: 'Publish the next key ahead by',
-        about: 'Services must fetch the keys at least this often.',
-        effect: 'Applies to the present next key. Services that fetch the keys less often refuse new JWTs.',
+        label: 'Key lead time',
+        about: 'How long a key is published before it is used. Services must fetch the keys at least this often.',
+        effect: 'Applies to the existing next key. Services that fetch the keys less often will reject new JWTs.',
       },
       jwt_alg: {
         label: 'Algorithm',
-        about: 'For new signing keys.',
+        about: 'The algorithm for new signing keys.',
         options: [
           ['ES256', 'ES256'],
           ['RS256', 'RS256'],
           ['EdDSA', 'EdDSA'],
         ],
-        effect: 'Applies from the next rotations. Every service must accept the new algorithm before that.',
+        effect: 'Applies to upcoming rotations. Every service must accept the new algorithm before then.',
       },
       jwt_typ: {
-        label: 'Type in the header',
-        about: 'Some libraries accept only JWT.',
+        label: 'JWT type',
+        about: 'The typ header. Some libraries accept only the value JWT.',
         options: [
           ['at+jwt', 'at+jwt'],
           ['JWT', 'JWT'],
@@ -138,8 +138,8 @@ const GROUPS = [
       },
       issuer: {
         label: 'Issuer',
-        about: 'The claim iss of each JWT.',
-        effect: 'Services that expect only the old issuer refuse all new JWTs. Let them accept both first.',
+        about: 'The iss claim of every JWT.',
+        effect: 'Services that expect only the old issuer will reject all new JWTs. Have them accept both first.',
       },
     },
   ],
@@ -147,45 +147,45 @@ const GROUPS = [
     'Storage',
     {
       sessions_max: {
-        label: 'Most sessions',
-        about: 'Active and ended ones together. Each needs memory on every node.',
-        effect: 'No session ends. Above the limit, no user can log in until there is room.',
+        label: 'Maximum sessions',
+        about: 'Includes both active and ended sessions. Each one uses memory on every node.',
+        effect: 'No sessions are revoked. If the limit is exceeded, users cannot log in until capacity is available.',
       },
       visitors_max: {
-        label: 'Most sessions of visitors',
-        about: 'A further one replaces an old one.',
-        effect: 'Sessions of visitors above the limit end as new ones start.',
+        label: 'Maximum anonymous sessions',
+        about: 'At this limit, each new anonymous session evicts an old one.',
+        effect: 'Anonymous sessions over the limit are evicted as new ones are created.',
       },
       session_data_max_bytes: {
-        label: 'Data of one session',
-        about: 'What an application may store beside a session.',
-        effect: 'Sessions keep their data. The nodes refuse to store more.',
+        label: 'Maximum data per session',
+        about: 'How much data an application can attach to a session.',
+        effect: 'Sessions keep their existing data, but writes that exceed the limit are rejected.',
       },
       data_total_max_bytes: {
-        label: 'Data of all sessions',
-        about: 'At this size, sessions of visitors end to make room.',
-        effect: 'No data is deleted before an application stores more.',
+        label: 'Maximum total session data',
+        about: 'At this limit, anonymous sessions are evicted to free up space.',
+        effect: 'No data is deleted until an application stores more.',
       },
       tombstone_retention_seconds: {
-        label: 'Keep ended sessions for',
-        about: 'So long, the console shows a session and why it has ended.',
-        effect: 'Applies to sessions that have ended already, too.',
+        label: 'Retention of ended sessions',
+        about: 'How long the console can show an ended session and the reason it ended.',
+        effect: 'Also applies to sessions that have already ended.',
       },
       idempotency_retention_seconds: {
-        label: 'Remember writes for',
-        about: 'So long, a retry with the same Idempotency-Key is done only once.',
+        label: 'Idempotency key retention',
+        about: 'During this time, a write that is retried with the same Idempotency-Key is applied only once.',
         effect: AT_ONCE,
       },
       audit_entries_max: {
-        label: 'Entries of the audit log',
-        about: 'The cluster keeps the newest ones.',
-        effect: 'The cluster deletes older entries above the limit within seconds, for good.',
+        label: 'Maximum audit log entries',
+        about: 'The cluster keeps the most recent entries.',
+        effect: 'The oldest entries over the limit are permanently deleted within seconds.',
       },
       audit_retention_seconds: {
-        label: 'Keep entries of the audit log for',
-        about: 'Entries have user ids and IP addresses.',
+        label: 'Audit log retention',
+        about: 'Entries contain user IDs and IP addresses.',
         none: 'No limit',
-        effect: 'The cluster deletes older entries within seconds, for good.',
+        effect: 'Older entries are permanently deleted within seconds.',
       },
     },
   ],

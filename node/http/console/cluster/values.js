@@ -24,26 +24,26 @@ export function entryOf(setting, value) {
 /** Reads an entry. Returns its `value`, or an `error` that says what to type. `present` shows the type. */
 export function valueOf(setting, { text, size }, present) {
   const typed = text.trim();
-  if (typed === '') return setting.nullable ? { value: null } : { error: 'Type a value.' };
+  if (typed === '') return setting.nullable ? { value: null } : { error: 'Enter a value.' };
   if (typeof present === 'string' && !setting.options) return { value: typed };
   if (setting.unit || typeof present === 'number') return numberOf(setting, typed, size);
   try {
     return { value: JSON.parse(typed) };
   } catch {
-    return { error: 'This is no valid JSON.' };
+    return { error: 'Enter valid JSON.' };
   }
 }
 
 function numberOf(setting, typed, size) {
   // A comma may only separate thousands. "1,5" must not become 15.
-  if (!/^(\d+|\d{1,3}([, ]\d{3})+)(\.\d+)?$/.test(typed)) return { error: 'Type a number, such as 12 or 1.5.' };
+  if (!/^(\d+|\d{1,3}([, ]\d{3})+)(\.\d+)?$/.test(typed)) return { error: 'Enter a number, such as 12 or 1.5.' };
   const exact = Number(typed.replace(/[, ]/g, '')) * size;
   const value = Math.round(exact);
   if (Math.abs(value - exact) > 1e-6)
-    return { error: `Type a whole number${hasUnits(setting) ? ` of ${setting.unit}` : ''}.` };
+    return { error: `Enter a whole number${hasUnits(setting) ? ` of ${setting.unit}` : ''}.` };
   const { minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = setting;
-  if (value < minimum) return { error: `The least is ${inWords(setting, minimum)}.` };
-  if (value > maximum) return { error: `The most is ${inWords(setting, maximum)}.` };
+  if (value < minimum) return { error: `The minimum is ${inWords(setting, minimum)}.` };
+  if (value > maximum) return { error: `The maximum is ${inWords(setting, maximum)}.` };
   return { value };
 }
 

@@ -15,7 +15,7 @@ import { verdictCard } from './status.js';
 import { nameTab } from './tab.js';
 
 const IDLE_MAX_MS = 30 * 60 * 1000;
-const ENDED = 'Your session of the console has ended. Sign in again.';
+const ENDED = 'Your console session has ended. Sign in again.';
 
 /** What asks the node again and again. */
 let loops = [];
@@ -46,7 +46,7 @@ function showSignIn(note, keepsReceipts = false) {
       noteUse();
       await begin().catch((failure) => {
         throw failure.code === 'api_key_missing'
-          ? new Error('This browser keeps the cookie only over HTTPS.')
+          ? new Error('This browser did not store the session cookie. Open the console over HTTPS.')
           : failure;
       });
     } catch (failure) {
@@ -58,15 +58,15 @@ function showSignIn(note, keepsReceipts = false) {
   const key = field(
     'API key',
     { name: 'key', type: 'password', required: true, maxlength: 512, spellcheck: 'false' },
-    'The root key is in the file root.key of the first node. Any key with the scope admin:read works too. ' +
-      'The browser does not keep it.',
+    'Use the root API key, from root.key on the first node, or any key with the admin:read scope. ' +
+      'The browser does not store the key.',
   );
   show(
     h(
       'main',
       { class: 'signin' },
       h('h1', {}, logo(), 'Curfew'),
-      h('p', { class: 'quiet' }, 'See who is logged in, and end a session everywhere.'),
+      h('p', { class: 'quiet' }, 'See who is logged in and revoke sessions everywhere.'),
       h('div', { id: 'outage' }),
       h('form', { class: 'card', onsubmit: submit }, key, error, button),
     ),
@@ -117,7 +117,7 @@ onOtherTab(beginOrSayWhy);
 // The page itself asks the node all the time, so only the reader's own actions count as use.
 for (const action of ['pointerdown', 'keydown']) addEventListener(action, () => caller && noteUse(), { passive: true });
 setInterval(() => {
-  if (caller && unusedForMs() >= IDLE_MAX_MS) signOut('You were signed out after 30 minutes without use.');
+  if (caller && unusedForMs() >= IDLE_MAX_MS) signOut('You were signed out after 30 minutes of inactivity.');
 }, 10000);
 
 beginOrSayWhy();

@@ -38,12 +38,12 @@ export async function search(text, limit) {
   return { ...literal, users, more_users: shown.more_users || literal.more_users, isAmbiguous };
 }
 
-export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active session');
+export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active sessions');
 
 /** Returns what the text names: `hits`, `none`, which says why there is none, and `doubt`, why none is marked. */
 async function find(text) {
   if (text.startsWith('cft_') || isJwt(text)) return ofCredential(text);
-  if (text.startsWith('cfk_')) return { hits: [], none: 'This is an API key. The search finds users and sessions.' };
+  if (text.startsWith('cfk_')) return { hits: [], none: 'This is an API key. Search for a user or session instead.' };
   const fits = new TextEncoder().encode(unescaped(text)).length <= USER_ID_MAX_BYTES;
   const found = fits ? await search(text, SHOWN_MAX) : { users: [], addresses: [] };
   const hits = [
@@ -67,12 +67,12 @@ async function find(text) {
   if (found.more_users) {
     hits.push({ kind: 'search', title: 'More users …', about: '', to: href('sessions', '', { q: text }) });
   }
-  if (found.isAmbiguous) return { hits, doubt: 'Choose a user. Only a highlighted <U+…> is a hidden character.' };
+  if (found.isAmbiguous) return { hits, doubt: 'Select a user. <U+…> is a hidden character only if highlighted.' };
   // A session token that an application has chosen looks like any other text.
   const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
   if (own?.hits?.length) return own;
-  const none = 'No such user. No user id contains this text, and no session has it as its address.';
-  return { hits, none: unseenUsers() ? `${none} But Curfew may not see all users: the overview says why.` : none };
+  const none = 'No such user. No user ID contains this text, and no session has this IP address.';
+  return { hits, none: unseenUsers() ? `${none} Some users may be unidentified; see the overview.` : none };
 }
 
 async function ofCredential(text) {
@@ -80,7 +80,7 @@ async function ofCredential(text) {
   try {
     const explained = await ask('/v1/sessions/explain', { [isJwt(text) ? 'session_jwt' : 'session_token']: text });
     if (!explained.session_id) return { hits: [], none: sentence(explained.detail) };
-    const title = `${kind} of ${explained.user_id ?? 'a visitor'}`;
+    const title = `${kind} for ${explained.user_id ?? 'an anonymous visitor'}`;
     const state = { credential: { kind, status: explained.status, detail: explained.detail } };
     return {
       hits: [{ kind: 'key', title, about: explained.status, to: href('session', explained.session_id), state }],
@@ -95,7 +95,7 @@ async function ofCredential(text) {
 export function searchBox() {
   let [hits, marked, timer, latest] = [[], 0, null, null];
   let running = Promise.resolve();
-  const list = h('ul', { id: 'hits', role: 'listbox', 'aria-label': 'Hits' });
+  const list = h('ul', { id: 'hits', role: 'listbox', 'aria-label': 'Search results' });
   const note = h('p', { role: 'status' });
   const popup = h('div', { class: 'popup', hidden: true }, list, note);
 
@@ -175,12 +175,12 @@ export function searchBox() {
   const input = h('input', {
     name: 'what',
     role: 'combobox',
-    'aria-label': 'Find a user, session, token, JWT or address',
+    'aria-label': 'Search by user, session ID, token, JWT, or IP address',
     'aria-controls': 'hits',
     'aria-expanded': 'false',
     'aria-autocomplete': 'list',
     'aria-keyshortcuts': '/',
-    placeholder: 'Find a user, token or address',
+    placeholder: 'Search by user, token, or IP address',
     autocomplete: 'off',
     autocapitalize: 'none',
     spellcheck: 'false',

@@ -54,7 +54,7 @@ export function frame(signOut) {
     h(
       'header',
       {},
-      h('a', { class: 'skip', href: '#main', onclick: skip }, 'Skip to the content'),
+      h('a', { class: 'skip', href: '#main', onclick: skip }, 'Skip to content'),
       h('a', { class: 'brand', href: href('overview') }, logo(), h('span', {}, 'Curfew')),
       can('sessions:read') && searchBox(),
       h('div', { id: 'status' }, statusLink()),

@@ -100,11 +100,11 @@ function keep({ at, loaded }) {
 }
 
 const missing = (scopes) => ({
-  title: scopes ? 'Not allowed' : 'No such page',
+  title: scopes ? 'Permission denied' : 'Page not found',
   draw() {
     return heading(
       this.title,
-      scopes ? `This page needs an API key with ${scopes.join(' and ')}.` : 'Choose one in the menu.',
+      scopes ? `This page requires an API key with ${scopes.join(' and ')}.` : 'Select a page from the menu.',
     );
   },
 });
@@ -114,7 +114,7 @@ function content({ view, at, loaded, failure }) {
   // A busy node fails now and then. What it answered before is still of use.
   if (loaded && (!error || failure.status >= 429)) return [error, view.draw(loaded.value, at)];
   if (error) return [heading(view.title), error];
-  return [heading(view.title), empty('This node cannot show this now', 'The page loads when the node answers again.')];
+  return [heading(view.title), empty('This page is unavailable', 'It will load when the node is available again.')];
 }
 
 /** Draws the view again from what it has loaded. The previous page stays on the screen until this one has an answer. */
@@ -149,7 +149,7 @@ async function showDialog(parameters, key) {
     wanted = await prepare(parameters);
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;
-    wanted = { title: 'That does not work now', content: [problem(failure)] };
+    wanted = { title: 'This action is unavailable', content: [problem(failure)] };
   }
   if (page !== opened || dialogKey !== key) return;
   removeDialogs();
@@ -178,7 +178,7 @@ export function unlessChanged(leave) {
   removeDialogs();
   openDialog({
     title: 'Leave without saving?',
-    content: 'Your changes are not saved. If you leave, they are lost.',
+    content: 'If you leave this page, your unsaved changes will be lost.',
     cancel: 'Stay',
     button: 'Discard and leave',
     danger: true,

@@ -23,7 +23,7 @@ export function statusLink() {
   const { level, short, title } = present();
   return [
     h('a', { href: href('overview'), title }, h('i', { class: `dot ${level}` }), h('span', { class: 'cut' }, short)),
-    health.nodeId && quiet(`You are on node ${health.nodeId}`),
+    health.nodeId && quiet(`Connected to node ${health.nodeId}`),
   ];
 }
 
@@ -34,7 +34,7 @@ export function outageNote() {
     'p',
     {},
     h('strong', {}, `${present().title}.`),
-    ' This page shows what was true before, and keeps trying. ',
+    ' This page shows the last known data and will keep retrying. ',
     h('a', { href: href('overview') }, 'What to do'),
   );
 }
@@ -42,7 +42,7 @@ export function outageNote() {
 /** The state of a member as a level and a word. During an outage, this node knows only about itself. */
 export function memberState({ node_id: id, reachable, fresh }) {
   if (health.outage === 'refused' || (health.outage && id !== health.nodeId)) return ['plain', 'Unknown'];
-  if (health.outage) return ['bad', health.outage === 'lost' ? 'Does not answer' : 'Cut off'];
+  if (health.outage) return ['bad', health.outage === 'lost' ? 'Not responding' : 'Partitioned'];
   if (reachable === false) return ['bad', 'Down'];
   if (fresh === false) return ['warn', 'Behind'];
   return reachable && fresh ? ['good', 'Up'] : ['plain', 'Unknown'];

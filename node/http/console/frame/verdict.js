@@ -4,17 +4,17 @@ import { clock, sentence } from '../parts/format.js';
 
 /** For each condition of `/readyz`: its name while it holds, and while it fails. */
 export const CONDITIONS = {
-  formed: ['In a cluster', 'In no cluster'],
-  keys: ['Has the signing keys', 'Lacks the signing keys'],
-  data: ['Data fits the cluster', 'Data does not fit the cluster'],
+  formed: ['Member of a cluster', 'Not a member of a cluster'],
+  keys: ['Signing keys are available', 'Signing keys are unavailable'],
+  data: ['Data matches the cluster', 'Data does not match the cluster'],
   fresh: ['Up to date', 'Out of date'],
-  serving: ['Accepts requests', 'Shuts down'],
-  certificate: ['Certificates are valid', 'Lacks a valid certificate'],
-  leader: ['Knows the leader', 'Knows no leader'],
-  peers: ['Accepted by the others', 'Refused by another node'],
-  address: ['Reached by the others', 'Not reached by another node'],
-  clock: ['Clock is right', 'Clock is in doubt'],
-  disk: ['Disk has space', 'Disk is full'],
+  serving: ['Accepting requests', 'Shutting down'],
+  certificate: ['Certificates are valid', 'Certificate is missing or invalid'],
+  leader: ['Leader is known', 'No known leader'],
+  peers: ['Accepted by other nodes', 'Rejected by another node'],
+  address: ['Reachable from other nodes', 'Unreachable from another node'],
+  clock: ['Clock is correct', 'Clock may be wrong'],
+  disk: ['Disk has free space', 'Disk is full'],
 };
 
 const LEVELS = { ok: 'good', warning: 'warn', failure: 'bad' };
@@ -32,7 +32,7 @@ export function verdict(health) {
   if (health.outage === 'lost') return lost(self, since(health.outageSince));
   const [worst, ...others] = health.findings;
   if (!worst) return health.outage && health.error ? refused(self, health.error) : CHECKING;
-  const also = ({ title, remedy }) => `Look at this too. ${local(title)}. ${remedy.join(' ')}`;
+  const also = ({ title, remedy }) => `Also: ${local(title)}. ${remedy.join(' ')}`;
   return {
     level: LEVELS[worst.level],
     short: worst.summary,
@@ -47,20 +47,20 @@ const CHECKING = { level: 'plain', short: 'Checking …', title: 'Checking the c
 const refused = (self, error) => ({
   level: 'plain',
   short: 'Unknown',
-  title: `${self} does not say how the cluster is`,
+  title: `${self} did not report the cluster status`,
   effect: sentence(error),
-  steps: ['Wait a moment, or open the console of another node.'],
+  steps: ['Wait a moment, or open the console on another node.'],
 });
 
 const lost = (self, time) => ({
   level: 'bad',
   short: 'Connection lost',
-  title: `${self} does not answer${time}`,
-  effect: 'This page cannot tell how the other nodes are. It keeps trying.',
+  title: `${self} has not responded${time}`,
+  effect: 'The status of the other nodes is unknown. This page will keep retrying.',
   steps: [
-    'Open the console of another node.',
-    'If you forward a port to this node, check that connection.',
-    'On the machine of this node, run `curfew cluster status`.',
+    'Open the console on another node.',
+    'If you connect to this node through a forwarded port, check that connection.',
+    'Run `curfew cluster status` on the machine that hosts this node.',
   ],
 });
 

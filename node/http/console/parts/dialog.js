@@ -130,7 +130,7 @@ function lastButton(result, close) {
     target.closest('dialog').querySelector('.once').classList.remove('once');
     close();
   };
-  return h('button', { type: 'button', class: 'main', onclick: stored }, 'I have stored it');
+  return h('button', { type: 'button', class: 'main', onclick: stored }, 'I have saved it');
 }
 
 /** Shows an error beside the field whose name it begins with, else above the buttons. `null` removes all errors. */

@@ -63,7 +63,8 @@ export const code = (text) => h('code', {}, isPlain(text) ? wholeWords(text) : t
 export const named = (text) =>
   h('bdi', {}, typeof text !== 'string' ? text : isPlain(text) ? wholeWords(text) : visible(text, true));
 
-export const userLink = (id) => (id === null ? 'a visitor' : h('a', { href: href('sessions', id) }, named(id)));
+export const userLink = (id) =>
+  id === null ? 'an anonymous visitor' : h('a', { href: href('sessions', id) }, named(id));
 
 /** Parts of a line, with a dot between them. */
 export const dotted = (...parts) => parts.filter(Boolean).map((part, at) => [at > 0 && ' · ', part]);
@@ -88,7 +89,7 @@ export function copies(label, text) {
       () => true,
       () => false,
     );
-    button.textContent = isCopied ? 'Copied' : 'The browser did not copy it';
+    button.textContent = isCopied ? 'Copied' : 'Copy failed';
     copied.set(text, button.textContent);
     setTimeout(() => {
       copied.delete(text);
@@ -165,7 +166,7 @@ export function choice(label, name, options, none) {
     h(
       'select',
       { id, name, required: !none },
-      h('option', { value: '' }, none ?? 'Choose …'),
+      h('option', { value: '' }, none ?? 'Select …'),
       options.map(([value, text]) => h('option', { value }, text)),
     ),
   );

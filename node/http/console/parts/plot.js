@@ -43,7 +43,7 @@ function columns(activity, valueOf, per) {
   const most = Math.max(1, ...values);
   const column = (value, at) => {
     const height = value ? Math.max(3, (HEIGHT * value) / most) : 1.5;
-    const words = value === null ? 'not counted' : `${number(value)} ${per(duration(seconds))}`;
+    const words = value === null ? 'no data' : `${number(value)} ${per(duration(seconds))}`;
     return svg(
       'g',
       {},

@@ -41,7 +41,7 @@ async function lastEvent(stream, each, heard) {
   let rest = '';
   for (;;) {
     const { done, value } = await reader.read();
-    if (done) throw new Error('The stream has ended early.');
+    if (done) throw new Error('The stream ended unexpectedly.');
     heard(LEASE_PATIENCE_MS);
     const events = (rest + value).split('\n\n');
     rest = events.pop();
@@ -65,7 +65,7 @@ let closing = null;
 const hasDotSegment = (path) => /^[^?]*\/\.\.?([/?]|$)/.test(path);
 
 async function request(method, path, options) {
-  if (hasDotSegment(path)) throw new Failure(404, 'not_found', 'This link has no valid id.');
+  if (hasDotSegment(path)) throw new Failure(404, 'not_found', 'This link contains an invalid ID.');
   // After the sign-out, the node would refuse this request, and write that into the audit log. No page waits for it.
   if (closing && (await closing)) return new Promise(() => {});
   const sent = send(method, path, options);
@@ -89,7 +89,7 @@ async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, 
     if (isStream(response)) event = await lastEvent(response.body, each, heard);
     else text = await response.text();
   } catch {
-    throw new Failure(0, 'lost', 'The node does not answer.');
+    throw new Failure(0, 'lost', 'The node is not responding.');
   } finally {
     stop();
   }
@@ -99,7 +99,7 @@ async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, 
 /** What an answer holds. An HTML page is never from the node: its API sends none. */
 function content({ response, text }) {
   const type = response.headers.get('Content-Type') ?? '';
-  if (type.includes('html')) throw new Failure(0, 'lost', `A proxy answered ${response.status} in place of the node.`);
+  if (type.includes('html')) throw new Failure(0, 'lost', `A proxy returned ${response.status} instead of the node.`);
   return type.includes('json') ? JSON.parse(text) : text;
 }
 
@@ -109,7 +109,7 @@ function read(answer) {
   if (event) throw new Failure(event.data.status, event.data.code, event.data.detail);
   const value = content(answer);
   if (response.ok) return value;
-  const detail = value.detail ?? `The node answered ${response.status}.`;
+  const detail = value.detail ?? `The node returned status ${response.status}.`;
   const failure = new Failure(response.status, value.code ?? 'unknown', detail);
   if (response.status === 401 && ENDED.includes(failure.code)) tell('signedout');
   throw failure;
@@ -124,7 +124,7 @@ export async function readiness() {
   const value = content(answer);
   if (value.failing) return value;
   const { status } = answer.response;
-  throw new Failure(status, 'unknown', value.detail ?? `The node answered ${status}.`);
+  throw new Failure(status, 'unknown', value.detail ?? `The node returned status ${status}.`);
 }
 
 /** The findings of a node that is cut off, and so refuses the cookie. There are none if it works again, or is silent. */
@@ -137,7 +137,7 @@ export const findingsOfOutage = () =>
 export const ask = async (path, body, { method = 'POST', patience } = {}) =>
   read(await request(method, path, { body, patience }));
 
-const UNKNOWN = 'The node did not answer in time, so the outcome is unknown. Look at the page before you try again.';
+const UNKNOWN = 'The request timed out and may or may not have been applied. Check this page before you retry.';
 
 /**
  * Changes something. After an unknown outcome, it asks again under the same `Idempotency-Key`, so the node does it

@@ -9,7 +9,7 @@ import { ago, prose, sentence, when } from '../parts/format.js';
 import { badge, dotted, facts, heading, named, opens, section, userLink } from '../parts/parts.js';
 import { loadReceipt, receipt } from './receipt.js';
 
-const STATES = { active: ['good', 'Active'], revoked: ['bad', 'Ended'], expired: ['plain', 'Expired'] };
+const STATES = { active: ['good', 'Active'], revoked: ['bad', 'Revoked'], expired: ['plain', 'Expired'] };
 
 export const showDevice = async (id) => (await get(`/admin/v1/sessions/${encodeURIComponent(id)}`)).session;
 
@@ -29,9 +29,9 @@ export const session = {
     return [
       heading(
         named(deviceName(device)),
-        dotted(['Session of ', userLink(user)], ...deviceFacts(device, { hasLink: true }), ago(whole.last_seen_at)),
-        may && user !== null && opens('End all others of the user …', 'end', { user, except: id }),
-        may && status === 'active' && opens('End this session …', 'end', { session: id }, { class: 'danger' }),
+        dotted(['Session for ', userLink(user)], ...deviceFacts(device, { hasLink: true }), ago(whole.last_seen_at)),
+        may && user !== null && opens('Revoke all other sessions …', 'end', { user, except: id }),
+        may && status === 'active' && opens('Revoke this session …', 'end', { session: id }, { class: 'danger' }),
       ),
       credential &&
         credential.detail !== explained.detail &&
@@ -60,20 +60,20 @@ const values = (title, object) =>
 function details(whole, device) {
   const { actor, revoked, factors, status } = whole;
   return facts([
-    ['Session id', h('code', {}, whole.session_id)],
+    ['Session ID', h('code', {}, whole.session_id)],
     ['Application', named(device.application)],
     actor && [
-      'Acting as the user',
+      'Impersonated by',
       h('a', { href: href('sessions', actor.user_id) }, named(actor.user_id)),
       ': ',
       named(actor.reason),
     ],
-    ['Started', moment(whole.started_at)],
+    ['Created', moment(whole.started_at)],
     ['Last seen', moment(whole.last_seen_at)],
     status === 'active' && ['Expires', moment(whole.expires_at, when)],
-    status === 'active' && ['Expires if unused', whole.idle_expires_at ? moment(whole.idle_expires_at, when) : 'No'],
+    status === 'active' && ['Expires if idle', whole.idle_expires_at ? moment(whole.idle_expires_at, when) : 'No'],
     whole.ended_at && ['Ended', moment(whole.ended_at)],
-    revoked && ['Ended by', named(revoked.by), revoked.reason && [': ', named(revoked.reason)]],
+    revoked && ['Revoked by', named(revoked.by), revoked.reason && [': ', named(revoked.reason)]],
     factors.length > 0 && [
       'Logged in with',
       factors.map(({ method, at }) => h('div', {}, named(method), ', ', ago(at))),

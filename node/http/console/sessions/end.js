@@ -21,7 +21,7 @@ export async function end(parameters) {
     ? { session_id: session }
     : { user_id: user, except_session_id: except, issued_before: before };
   if (before && Number.isNaN(Date.parse(before)))
-    throw new Failure(400, 'invalid_field', 'This link has no valid time.');
+    throw new Failure(400, 'invalid_field', 'This link contains an invalid time.');
   const [{ revoked: total, applications, stored_sessions: unseen }, device] = await Promise.all([
     ask(PATH, { ...selected, dry_run: true }),
     session && showDevice(session),
@@ -32,20 +32,23 @@ export async function end(parameters) {
     scope: device ? 'session' : user ? 'user' : 'all',
   };
   const title = [
-    'End ',
+    'Revoke ',
     device
-      ? ['the session of ', named(device.user_id ?? 'a visitor'), ' on ', named(deviceName(device))]
+      ? ['the session for ', named(device.user_id ?? 'an anonymous visitor'), ' on ', named(deviceName(device))]
       : [
           except ? 'all other sessions' : before ? 'older sessions' : 'all sessions',
-          ' of ',
+          ' for ',
           named(user ?? 'all users'),
         ],
     '?',
   ];
   // While sessions are read again, the revocation also counts for those that are found later.
   if (total === 0 && !unseen?.some((report) => report.reading_again)) {
-    const doubt = unseen && [h('p', {}, 'Curfew sees no session of this user, but may miss some.'), storedSessions(unseen)];
-    return { title, content: doubt ?? 'There is no active session to end.' };
+    const doubt = unseen && [
+      h('p', {}, 'No sessions were found for this user, but Curfew may not have identified all of them.'),
+      storedSessions(unseen),
+    ];
+    return { title, content: doubt ?? 'There are no active sessions to revoke.' };
   }
   return {
     title,
@@ -59,9 +62,9 @@ export async function end(parameters) {
       h(
         'p',
         {},
-        'This ends ',
+        'This will revoke ',
         h('strong', {}, sessionCount(total)),
-        before && [' that started before ', exactly(before)],
+        before && [' created before ', exactly(before)],
         '. ',
         effect(subject.scope),
       ),
@@ -70,10 +73,10 @@ export async function end(parameters) {
       field(
         'Reason (optional)',
         { name: 'reason', maxlength: 255 },
-        'The receipt and the audit log show it, and verifiers receive it.',
+        'Appears in the receipt and the audit log, and is sent to verifiers.',
       ),
     ],
-    button: `End ${sessionCount(total)}`,
+    button: `Revoke ${sessionCount(total)}`,
     danger: true,
     typed: subject.scope === 'all' && total,
     async act(form, draw) {
@@ -86,9 +89,9 @@ export async function end(parameters) {
 
 const effect = (scope) =>
   ({
-    session: 'The user has to log in again on this device. The other devices stay logged in.',
-    user: 'The user has to log in again on these devices.',
-    all: 'Their users have to log in again. Consoles that were opened before that moment end too, perhaps this one.',
+    session: 'The user must log in again on this device. Their other devices stay logged in.',
+    user: 'The user must log in again on these devices.',
+    all: 'These users must log in again. Earlier console sessions are also revoked, which may include yours.',
   })[scope];
 
 /** Draws the receipt while it arrives. Returns all that the last one needs. */
@@ -115,16 +118,16 @@ export function endOlder({ user }) {
     document.querySelector('#field-before').value = local.toISOString().slice(0, 19);
   };
   return {
-    title: ['End older sessions of ', named(user ?? 'all users')],
+    title: ['Revoke older sessions for ', named(user ?? 'all users')],
     content: [
       field(
-        'Started before',
+        'Created before',
         { name: 'before', type: 'datetime-local', step: 1, required: true, max: '9999-12-30T00:00' },
-        `In the time zone of this browser, ${ZONE}. Sessions that started at this moment or later stay.`,
+        `In your browser's time zone (${ZONE}). Sessions created at or after this time remain active.`,
       ),
       h('button', { type: 'button', class: 'small', onclick: setNow }, 'Now'),
     ],
-    button: 'Count them',
+    button: 'Count sessions',
     async act(form) {
       const before = new Date(form.get('before')).toISOString();
       // The node refuses a moment in the future. The reader can still correct it in this dialog.

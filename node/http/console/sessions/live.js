@@ -14,8 +14,8 @@ const SHOWN_MAX = 50;
 
 // The name on the page, and the histogram in /metrics. Both count from the leader's time stamp.
 const LATENCIES = [
-  ['Until this node refused', 'curfew_revocation_applied_seconds'],
-  ['Until a verifier of this node acknowledged', 'curfew_revocation_acknowledged_seconds'],
+  ['Until applied on this node', 'curfew_revocation_applied_seconds'],
+  ['Until acknowledged by a verifier on this node', 'curfew_revocation_acknowledged_seconds'],
 ];
 
 export const live = {
@@ -26,16 +26,16 @@ export const live = {
   draw([activity, metrics]) {
     const jwts = activity.points.reduce((sum, point) => sum + point.jwts, 0);
     return [
-      heading('Live', `What the cluster did ${period(activity)}. Point at a column to see its figure.`),
+      heading('Live', `Cluster activity ${period(activity)}. Hover over a bar to see its value.`),
       h(
         'div',
         { class: 'tiles three' },
         tile('Logins', number(activity.logins), counts(activity, 'logins')),
         tile('Logouts', number(activity.logouts), counts(activity, 'logouts')),
-        tile('JWTs that this node signed', number(jwts), counts(activity, 'jwts')),
+        tile('JWTs signed by this node', number(jwts), counts(activity, 'jwts')),
       ),
       section(
-        'From a revocation to the refusal',
+        'Revocation latency',
         { about: 'All revocations since this node started.' },
         h(
           'div',
@@ -43,30 +43,30 @@ export const live = {
           LATENCIES.map(([title, name]) => latency(title, buckets(metrics, name))),
         ),
       ),
-      section('Revocations', { about: 'The newest first. The next one appears here within a second.' }, revocations()),
+      section('Revocations', { about: 'Newest first. New revocations appear within a second.' }, revocations()),
     ];
   },
 };
 
 function revocations() {
-  if (!can('revocations:read')) return empty('Not allowed', 'This list needs an API key with revocations:read.');
-  if (heard.length === 0) return empty('None lately');
+  if (!can('revocations:read')) return empty('Permission denied', 'This list requires the revocations:read scope.');
+  if (heard.length === 0) return empty('No recent revocations');
   const row = (one, at) => [
     `${one.index} ${one.session_id ?? at}`,
     what(one),
     one.reason && named(one.reason),
     ago(one.at),
   ];
-  return table('Revocations, the newest first', ['What', 'Reason', 'When'], heard.slice(0, SHOWN_MAX).map(row));
+  return table('Revocations, newest first', ['Target', 'Reason', 'Time'], heard.slice(0, SHOWN_MAX).map(row));
 }
 
 function what({ scope, session_id: session, user_id: user = null, except_session_id: except, kid }) {
   const one = h('a', { href: href('session', session) }, 'One session');
-  if (scope === 'session') return [one, ' of ', userLink(user)];
-  if (scope === 'change') return [one, ' has changed; its older JWTs end'];
-  if (scope === 'user') return [except ? 'All but one session of ' : 'All sessions of ', userLink(user)];
-  if (scope === 'key') return ['All JWTs of the signing key ', shortId(kid)];
-  return 'Sessions of all users';
+  if (scope === 'session') return [one, ' for ', userLink(user)];
+  if (scope === 'change') return [one, ' was updated; its older JWTs are revoked'];
+  if (scope === 'user') return [except ? 'All but one session for ' : 'All sessions for ', userLink(user)];
+  if (scope === 'key') return ['All JWTs signed with key ', shortId(kid)];
+  return 'Sessions for all users';
 }
 
 /** How many samples of a histogram are in each bucket: `[upper bound in seconds, number]`. */
@@ -86,7 +86,7 @@ function within(seconds) {
 /** How long the refusal took, as a distribution. */
 function latency(title, samples) {
   const total = samples.reduce((sum, [, count]) => sum + count, 0);
-  if (total === 0) return tile(title, '–', h('p', { class: 'quiet' }, 'There was none yet.'));
+  if (total === 0) return tile(title, '–', h('p', { class: 'quiet' }, 'No data yet.'));
   const quantile = (share) => {
     let sum = 0;
     return within(samples.find(([, count]) => (sum += count) >= total * share)[0]);
@@ -98,7 +98,7 @@ function latency(title, samples) {
   return tile(
     title,
     quantile(0.5),
-    h('p', { class: 'quiet' }, `for half of them; ${quantile(0.99)} for 99 %`),
+    h('p', { class: 'quiet' }, `Median. The 99th percentile is ${quantile(0.99)}.`),
     h('ul', { class: 'bars' }, used.map(row)),
   );
 }

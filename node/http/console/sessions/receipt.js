@@ -13,10 +13,10 @@ import { bar } from '../parts/plot.js';
 /** Why the revocation waited for something else than a silent node, by `why` in `waited_for`. */
 const WAITED = {
   not_acknowledged: 'did not acknowledge',
-  gone: 'had lost the connection',
-  many_gone: 'many verifiers had just lost their connection',
-  restarted: 'the node had just started, and did not know its earlier verifiers',
-  members_unknown: 'the node had just started, and did not know who had left the cluster',
+  gone: 'had disconnected',
+  many_gone: 'many verifiers had just disconnected',
+  restarted: 'the node had just started and did not know which verifiers were connected before',
+  members_unknown: 'the node had just started and did not know which members had left the cluster',
 };
 
 /** The receipt that the cluster keeps; `null` if it has none. */
@@ -28,8 +28,8 @@ export const loadReceipt = (position) =>
 
 const unknown = () =>
   empty(
-    'No such receipt',
-    'The cluster keeps only the newest receipts, and none of another cluster. The audit log has the revocation itself.',
+    'Receipt not found',
+    'A cluster keeps only its own most recent receipts. The revocation itself is recorded in the audit log.',
   );
 
 export const keptReceipt = {
@@ -38,8 +38,8 @@ export const keptReceipt = {
   draw: (kept) => [
     heading(
       'Receipt',
-      'What the nodes and the verifiers reported when the sessions ended.',
-      kept?.device && h('a', { class: 'button', href: href('session', kept.device.session_id) }, 'Show the session'),
+      'What the nodes and verifiers reported when the sessions were revoked.',
+      kept?.device && h('a', { class: 'button', href: href('session', kept.device.session_id) }, 'View session'),
     ),
     kept ? h('div', { class: 'card paper' }, receipt(kept)) : unknown(),
   ],
@@ -78,7 +78,7 @@ export function receipt(ended) {
     h(
       'p',
       { class: 'quiet signed' },
-      dotted(['Ended by ', named(ended.by)], exactly(ended.at), ended.reason && ['“', named(ended.reason), '”']),
+      dotted(['Revoked by ', named(ended.by)], exactly(ended.at), ended.reason && ['“', named(ended.reason), '”']),
     ),
   );
   if (!isKept) return element;
@@ -89,13 +89,16 @@ export function receipt(ended) {
       { class: 'share' },
       h('a', { class: 'cut', href: link }, link),
       copies('Copy link', link),
-      copies('Copy as text', [...text, `Ended by ${named(ended.by).textContent} at ${utc(ended.at)}.`, link].join('\n')),
+      copies(
+        'Copy as text',
+        [...text, `Revoked by ${named(ended.by).textContent} at ${utc(ended.at)}.`, link].join('\n'),
+      ),
     ),
   );
   return element;
 }
 
-/** "Refused everywhere after 13 ms", as a link to the receipt. */
+/** "Rejected everywhere after 13 ms", as a link to the receipt. */
 export function receiptLink(kept) {
   const { words, took } = summary(kept);
   return h('a', { href: href('receipt', kept.position) }, `${words} after ${elapsed(took)}`);
@@ -105,7 +108,7 @@ export function receiptLink(kept) {
 function subject({ scope, user_id: user, device, revoked }) {
   if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
   const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
-  return [sessionCount(revoked), whose && [' of ', whose]];
+  return [sessionCount(revoked), whose && [' for ', whose]];
 }
 
 /** "By application: 1 in forum · 2 in shop". Only the response to a revocation of a user has `applications`. */
@@ -124,11 +127,11 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   if (!confirmed && !isRunning) {
     return {
       level: 'good',
-      words: 'Ended',
+      words: 'Revoked',
       took: ms * 1000,
       detail:
-        'A majority of the nodes has stored it. The node ' +
-        'was too busy to collect the reports; the others refuse within the time that the policy sets.',
+        'A quorum has stored the revocation, but this node was too busy to collect confirmations. ' +
+        'The other nodes will enforce it within the maximum staleness set in the policy.',
     };
   }
   const done = nodes.filter(({ applied }) => applied);
@@ -138,19 +141,19 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   const who = listed([share, ...(acked > 0 ? [count(acked, 'verifier')] : [])]);
   if (isRunning) {
     return done.length === 0
-      ? { level: 'plain', words: 'Ended', detail: 'The nodes report now …' }
-      : { level: 'plain', words: `Refused on ${share}`, took: quick, detail: 'Waiting for the others …' };
+      ? { level: 'plain', words: 'Revoked', detail: 'Waiting for the nodes to confirm …' }
+      : { level: 'plain', words: `Rejected on ${share}`, took: quick, detail: 'Waiting for the rest …' };
   }
   const took = confirmed.elapsed_us;
   if (confirmed.unbounded.length > 0 || confirmed.unbounded_more) {
-    return { level: 'warn', words: 'Refused on all nodes', took, detail: 'Some verifiers may still accept.' };
+    return { level: 'warn', words: 'Rejected on all nodes', took, detail: 'Some verifiers may still accept it.' };
   }
   if (confirmed.waited_for.length === 0 || done.length === 0) {
-    return { level: 'good', words: 'Refused everywhere', took, detail: `${who} confirmed it.` };
+    return { level: 'good', words: 'Rejected everywhere', took, detail: `${who} confirmed it.` };
   }
   // The wait for a silent node must not hide how soon the others refused.
-  const detail = `Refused everywhere after ${elapsed(took)}, when nothing else could accept it any more.`;
-  return { level: 'good', words: `Refused on ${who}`, took: quick, detail };
+  const detail = `Rejected everywhere after ${elapsed(took)}, once no other node or verifier could accept it.`;
+  return { level: 'good', words: `Rejected on ${who}`, took: quick, detail };
 }
 
 /** One node: what it said, and a bar for how long that took. */
@@ -158,12 +161,12 @@ function report(node, longest, isRunning) {
   const { node_id: id, applied, verifiers } = node;
   const [total, took] = [verifierCount(node), node.refused_after_us ?? node.applied_after_us];
   const isWhole = applied && (total === 0 || verifiers.acked === total);
-  const silent = applied === false ? 'is behind' : isRunning ? 'has not answered yet' : 'did not answer';
+  const silent = applied === false ? 'is behind' : isRunning ? 'has not responded yet' : 'did not respond';
   const text = !applied
-    ? `${silent}${isRunning ? '' : '; its lease has expired, so it accepts no session'}`
+    ? `${silent}${isRunning ? '' : '; its lease has expired, so it rejects all sessions'}`
     : total === 0
-      ? 'refuses'
-      : `refuses, with ${isWhole ? '' : `${verifiers.acked} of `}${count(total, 'verifier')}`;
+      ? 'confirmed'
+      : `confirmed, along with ${isWhole ? '' : `${verifiers.acked} of `}${count(total, 'verifier')}`;
   const level = isWhole ? 'good' : isRunning ? 'plain' : 'warn';
   return h(
     'li',
@@ -178,7 +181,7 @@ function report(node, longest, isRunning) {
 function notes({ waited_for: waited, unbounded, unbounded_more: more }) {
   const group = ({ node_id: node, api_key: key, verifiers }) => [
     verifiers ? count(verifiers, 'verifier') : 'Verifiers',
-    key && [' with the API key ', named(key)],
+    key && [' using API key ', named(key)],
     ` on node ${node}`,
   ];
   const late = waited
@@ -188,7 +191,7 @@ function notes({ waited_for: waited, unbounded, unbounded_more: more }) {
         'li',
         {},
         one.api_key
-          ? [group(one), ` ${WAITED[one.why]}. Without a lease, a verifier accepts no session.`]
+          ? [group(one), ` ${WAITED[one.why]}. A verifier without a lease rejects all sessions.`]
           : `Node ${one.node_id}: ${WAITED[one.why]}.`,
       ),
     );
@@ -197,12 +200,11 @@ function notes({ waited_for: waited, unbounded, unbounded_more: more }) {
       'li',
       {},
       group(one),
-      ' did not acknowledge, and may accept while stale',
+      ' did not acknowledge and may accept JWTs while stale',
       one.accept_seconds ? `, for up to ${duration(one.accept_seconds)}.` : '.',
     ),
   );
-  const all = [...open, more && h('li', {}, `So may ${count(more, 'more group')} of verifiers.`), ...late].filter(
-    Boolean,
-  );
+  const others = more && h('li', {}, `The same applies to ${count(more, 'more group')} of verifiers.`);
+  const all = [...open, others, ...late].filter(Boolean);
   return all.length > 0 && h('ul', { class: 'note' }, all);
 }

@@ -57,32 +57,32 @@ export const ofAddress = {
   everyMs: () => SCAN_EVERY_MS,
   load: ({ id, query }) => list({ ip_address: id }, query),
   draw: (found, { id, query }) => [
-    heading(named(id), 'Sessions that were started from this address.'),
-    devices(found, query, true, 'No active session has this address.'),
+    heading(named(id), 'Sessions created from this IP address.'),
+    devices(found, query, true, 'There are no active sessions from this IP address.'),
   ],
 };
 
 const isUnknown = (found) => found.active_sessions + found.ended_sessions === 0;
 
 function start(activity) {
-  const what = 'A user by a part of the id, an IP address, a session id, a session token or a JWT.';
+  const what = 'Enter part of a user ID, an IP address, a session ID, a session token, or a JWT.';
   return [
-    heading('Sessions', 'Find a user, and end the session of a device everywhere.'),
+    heading('Sessions', 'Find a user and revoke the session on any of their devices.'),
     h(
       'div',
       { class: 'card row' },
       line(
         h('span', { class: 'avatar' }, icon('search')),
-        ['Press ', h('kbd', {}, '/'), ' on any page to find'],
+        ['Press ', h('kbd', {}, '/'), ' on any page to search'],
         [what],
-        h('button', { class: 'main', onclick: focusSearch }, 'Find'),
+        h('button', { class: 'main', onclick: focusSearch }, 'Search'),
       ),
     ),
     newestLogins(activity),
     can('sessions:revoke', 'admin:write') &&
-      section('After a leak', {
-        about: 'End the sessions of all users that started before a moment. These users have to log in again.',
-        action: opens('End older sessions of all users …', 'end-older', {}, { class: 'danger' }),
+      section('Respond to a leak', {
+        about: 'Revoke every session created before a given time. The affected users must log in again.',
+        action: opens('Revoke older sessions for all users …', 'end-older', {}, { class: 'danger' }),
       }),
   ];
 }
@@ -105,10 +105,10 @@ const userList = (found) =>
 
 const users = (text, found) => [
   heading(
-    ['Users with “', named(text), '”'],
-    found.more_users && `These are the first ${USERS_MAX}. Type more of the id to find the others.`,
+    ['Users matching “', named(text), '”'],
+    found.more_users && `Showing the first ${USERS_MAX}. Enter more of the ID to narrow the search.`,
   ),
-  found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user id contains this text.'),
+  found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user ID contains this text.'),
   found.users.length === 0 && unseenUsers(),
 ];
 
@@ -118,11 +118,11 @@ function user(id, found, query) {
       heading(named(id)),
       empty(
         'No such user',
-        'Curfew has no session of this user, active or ended. It forgets an ended session ' +
-          'after some time, and a user with the last one.',
+        'Curfew has no active or ended sessions for this user. It knows users only through their sessions, ' +
+          'and deletes ended sessions after a retention period.',
       ),
       unseenUsers(),
-      found.similar.length > 0 && section('Similar ids', {}, userList(found.similar)),
+      found.similar.length > 0 && section('Similar user IDs', {}, userList(found.similar)),
     ];
   }
   const may = can('sessions:revoke') && found.active_sessions > 0;
@@ -131,11 +131,11 @@ function user(id, found, query) {
       named(id),
       activeSessions(found.active_sessions),
       may && [
-        opens('End older ones …', 'end-older', { user: id }),
-        opens('End all …', 'end', { user: id }, { class: 'danger' }),
+        opens('Revoke older sessions …', 'end-older', { user: id }),
+        opens('Revoke all …', 'end', { user: id }, { class: 'danger' }),
       ],
     ),
-    devices(found, query, false, 'This user has no active session.'),
+    devices(found, query, false, 'This user has no active sessions.'),
   ];
 }
 
@@ -150,10 +150,10 @@ function devices(found, query, showsUsers, noneActive) {
       quiet(number(total)),
     );
   const none = query.after
-    ? 'This page has no sessions any more.'
+    ? 'There are no longer any sessions on this page.'
     : status === 'active'
       ? noneActive
-      : 'Curfew has no ended session here.';
+      : 'There are no ended sessions.';
   return [
     h(
       'nav',
@@ -174,8 +174,8 @@ function devices(found, query, showsUsers, noneActive) {
       h(
         'small',
         {},
-        'To see devices by name, let your ' +
-          'application start sessions with the attributes user_agent and ip_address, and device_name if it knows one.',
+        'To see device names, set the user_agent and ip_address attributes when your application creates a session, ' +
+          'and device_name if it is known.',
       ),
   ];
 }
@@ -184,13 +184,13 @@ function device(session, showsUser) {
   const { session_id: id, status, revoked, actor, receipt } = session;
   const [name, isActive] = [deviceName(session), status === 'active'];
   const ended = revoked
-    ? ['ended ', ago(session.ended_at), ' by ', endedBy(revoked)]
+    ? ['revoked ', ago(session.ended_at), ' by ', endedBy(revoked)]
     : ['expired ', ago(session.ended_at)];
   const about = [...deviceFacts(session, { hasLink: !showsUser }), isActive ? ago(session.last_seen_at) : ended];
   const title = [
     showsUser && [userLink(session.user_id), ' on '],
     named(name),
-    actor && [' ', badge('warn', 'Staff'), ' ', named(actor.user_id), ' acts as the user'],
+    actor && [' ', badge('warn', 'Impersonated'), ' by ', named(actor.user_id)],
   ];
   return h(
     'li',
@@ -199,7 +199,7 @@ function device(session, showsUser) {
       deviceIcon(session),
       title,
       about,
-      isActive && can('sessions:revoke') && opens('End', 'end', { session: id }, { 'aria-label': `End ${name}` }),
+      isActive && can('sessions:revoke') && opens('Revoke', 'end', { session: id }, { 'aria-label': `Revoke ${name}` }),
       receipt && h('a', { class: 'button', href: href('receipt', receipt) }, 'Receipt'),
     ),
     folded(
@@ -207,7 +207,7 @@ function device(session, showsUser) {
       facts([
         ['Session', h('a', { href: href('session', id) }, h('code', {}, id))],
         ['Application', named(session.application)],
-        ['Started', moment(session.started_at)],
+        ['Created', moment(session.started_at)],
         ['Last seen', moment(session.last_seen_at)],
         session.ended_at && ['Ended', moment(session.ended_at)],
         revoked?.reason && ['Reason', named(revoked.reason)],
