@@ -22,7 +22,7 @@ const SCOPES = {
   'admin:keys': 'Rotate and withdraw signing keys; create backups',
 };
 
-/** The usual purposes: a name, what such a key may do, and its scopes. */
+/** Scope presets. Each has a name, a description, and its scopes. */
 const PURPOSES = [
   ['Application', 'Logs users in and out, and verifies their JWTs.', APPLICATION_SCOPES],
   ['Verifier', 'A service that only verifies JWTs.', ['revocations:read']],
@@ -85,7 +85,7 @@ function row(key) {
 const shown = (key) => secret('This key is shown only once. Save it before you close this dialog.', key);
 
 export function newApiKey() {
-  // An API key can give only the scopes that it has.
+  // An API key can grant only scopes that it has itself.
   const [scopes, purposes] = [
     Object.keys(SCOPES).filter((scope) => can(scope)),
     PURPOSES.filter(([, , of]) => can(...of)),

@@ -14,7 +14,7 @@ import { badge, check, choice, code, empty, facts, field, heading, named, opens,
 import { loadProvidersAndWebhooks, providersAndWebhooks } from './providers.js';
 
 const PATH = '/admin/v1/applications';
-/** A list shows so many names, and counts the rest. */
+/** The maximum number of names shown in a list. The rest are summarized as a count. */
 const NAMES_MAX = 10;
 
 const pathOf = (name) => `${PATH}/${encodeURIComponent(name)}`;
@@ -40,7 +40,7 @@ export const applications = {
 const addButton = () =>
   can('admin:write', ...APPLICATION_SCOPES) && opens('Add an application …', 'add-application', {}, { class: 'main' });
 
-/** For the overview of a cluster without users: the way to the first one. */
+/** The onboarding card that the overview shows until the cluster has its first user. */
 export function firstSteps(all) {
   if (all.some((one) => one.sessions_with_user > 0)) return null;
   const newest = all.at(-1)?.name;
@@ -86,7 +86,7 @@ const names = (all) => [
   all.length > NAMES_MAX && ` and ${number(all.length - NAMES_MAX)} more`,
 ];
 
-/** Warns of the API keys that do not belong to the application, and still have rights in it. */
+/** Warns about API keys that don't belong to the application but can still access it. */
 function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
   const total = new Set([...reaching, ...naming]).size;
   if (total === 0) return 'Only the root key has access';

@@ -1,4 +1,5 @@
-// The page of an application, `#/application/<name>`: what to paste into it, and whether its sessions arrive.
+// The page for one application, `#/application/<name>`. It shows the settings and sample code, and reports when the
+// first session arrives.
 
 import { href, withQuery } from '../frame/address.js';
 import { loadApplication } from './applications.js';
@@ -52,7 +53,7 @@ function arrivals({ name, sessions, sessions_with_user: withUser }) {
   );
 }
 
-/** Lines to copy, below the name of their place. */
+/** A code block with a Copy button. `place` says where the code belongs. */
 const listing = (place, text) =>
   h(
     'div',

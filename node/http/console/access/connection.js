@@ -1,10 +1,10 @@
-// Shows the member `connection` of an application: its environment, the CA, and why these may not be enough.
+// Renders an application's `connection` field: its environment variables, the CA certificate, and any warnings.
 
 import { h } from '../parts/dom.js';
 import { sign } from '../parts/icons.js';
 import { quiet, withCode } from '../parts/parts.js';
 
-/** A word for a shell, and a value for `node --env-file`. */
+/** Quotes a value so that both a shell and `node --env-file` can read it. */
 export const shellWord = (text) => (/^[\w@%+=:,./[\]-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 export const environmentFile = (name) => `${name.replace(/[^\w.-]/g, '_')}.env`;

@@ -1,4 +1,4 @@
-// The keys that sign JWTs, by what each is for.
+// The Signing keys page, which groups the keys by state, and the dialogs that rotate and withdraw keys.
 
 import { href } from '../frame/address.js';
 import { Failure, change, get } from '../requests/api.js';
@@ -104,7 +104,7 @@ const card = (key, purpose, figure, about, more) =>
     h('div', { class: 'foot' }, badge('plain', key.alg), shortId(key.kid), withdraws(key)),
   );
 
-/** How much of its time the signing key has used. */
+/** A bar that shows how much of the rotation interval has elapsed. */
 function age({ signs_from: from }, turn) {
   return bar(Math.max(0.001, Date.now() - Date.parse(from)) / Math.max(1, Date.parse(turn) - Date.parse(from)));
 }

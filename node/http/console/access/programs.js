@@ -1,5 +1,6 @@
-// The lines of code for each framework, for the console and the page of `curfew demo`. They are copies of programs in
-// `docs/use/node.md`, `python.md` and `redis.md`, which other tests run. The story first_application fails if a copy differs.
+// Sample code for each framework, shown in the console and by `curfew demo`. The samples are copied from
+// `docs/use/node.md`, `python.md`, and `redis-clients.md`, where other tests run them. The `first_application` test
+// fails if a copy differs.
 
 const EXPRESS = `// shop.js
 import express from "express";
@@ -245,8 +246,8 @@ const logIn = (port) => ` Log in with \`curl -X POST localhost:${port}/login\`.`
 const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; set +a\`, then run \`${command}\`.`;
 
 /**
- * The two ways to connect. A way that `needs` a variable says `otherwise` how to get it. Each listing has its place and
- * its text. `ENV_FILE` stands for the file with the environment.
+ * The two integrations. If one `needs` an environment variable that is missing, `otherwise` explains how to get it.
+ * Each listing is a label and its code. `ENV_FILE` is replaced with the name of the environment file.
  */
 export const WAYS = [
   {

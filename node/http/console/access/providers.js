@@ -1,4 +1,4 @@
-// The login providers and the webhooks. The command line adds and removes them.
+// The tables of identity providers and webhooks. Both are added and removed with the CLI.
 
 import { ask, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
@@ -17,7 +17,7 @@ const PAUSES = {
 
 const pathOf = (name) => `/admin/v1/webhooks/${encodeURIComponent(name)}`;
 
-/** A node of an earlier release does not have these routes. */
+/** Nodes that run an earlier release don't have these routes. */
 const loadList = (kind) =>
   get(`/admin/v1/${kind}`).then(
     (answer) => answer[kind],

@@ -1,4 +1,4 @@
-// The audit log, the newest entries first. The address holds the filters and the page.
+// The audit log, newest entries first. The filters and the current page are stored in the URL.
 
 import { go, href } from '../frame/address.js';
 import { get } from '../requests/api.js';
@@ -8,10 +8,10 @@ import { ago, number } from '../parts/format.js';
 import { badge, check, empty, field, heading, named, pager, table, userLink } from '../parts/parts.js';
 
 const PAGE = 50;
-/** With a filter, a page searches at most so many entries, a thousand at a time. */
+/** The maximum number of entries that one filtered page scans, in batches of 1,000. */
 const SEARCHED_MAX = 10000;
 
-/** What a call does, in plain words. The first match counts. */
+/** A readable label for each kind of request. The first matching pattern wins. */
 const CALLS = [
   [/^POST \/console\/session/, 'Sign in'],
   [/^DELETE \/console\/session/, 'Sign out'],
@@ -48,7 +48,7 @@ export const audit = {
   ],
 };
 
-/** Reads the log from its end, a part at a time. A page ends before the index that is last in `after`. */
+/** Reads the log backward in batches. A page contains the entries before the last index listed in `after`. */
 async function newest({ key, text = '', refused, after }) {
   const { head, deleted } = await get('/admin/v1/audit?limit=1');
   const hasText = (entry) =>

@@ -1,4 +1,4 @@
-// The nodes of the cluster, their backups, the checks of this node, and invitations. `members.js` has the dialogs.
+// The Cluster page: nodes, backups, this node's health checks, and invitations. Its dialogs are in `members.js`.
 
 import { get, isOutage } from '../requests/api.js';
 import { can } from '../requests/caller.js';
@@ -38,7 +38,7 @@ function members(all) {
   const head = Math.max(...all.map((member) => member.matched_index ?? 0));
   const row = (member) => {
     const { node_id: id, voter, unreachable_since: since } = member;
-    // What a silent node said last is not true any more.
+    // The last report from an unresponsive node is out of date, so it is hidden.
     const answers = member.reachable && !health.outage;
     const role = isLeading(member) ? 'Leader' : !voter ? 'Learner (non-voting)' : answers ? 'Follower' : 'Voter';
     return [
@@ -94,7 +94,7 @@ function conditions(all) {
       h('span', {}, h('strong', {}, CONDITIONS[name]?.[ok ? 0 : 1] ?? name), ' ', quiet(prose(sentence(detail)))),
     );
   const list = (some) => h('ul', { class: 'checks' }, some.map(item));
-  // The checks and the outage are two answers. For a moment, the first may not know of the second.
+  // The checks and the outage come from separate requests, so the checks may briefly still pass during an outage.
   const known = all.filter(({ ok }) => !ok || !health.outage);
   const [failed, passed] = [known.filter(({ ok }) => !ok), known.filter(({ ok }) => ok)];
   return h(

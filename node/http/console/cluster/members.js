@@ -1,4 +1,4 @@
-// The dialogs that change the members of the cluster, and invite new ones.
+// The dialogs that change the cluster's membership and invite new nodes.
 
 import { Failure, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
@@ -47,7 +47,7 @@ const CHANGES = {
   },
 };
 
-/** The member with this id, and the others. */
+/** Returns the member with this ID and a list of the other members. */
 async function member(node) {
   const { members } = await get(PATH);
   const found = members.find(({ node_id: id }) => String(id) === node);
@@ -77,7 +77,7 @@ export async function changeMember({ node, what }) {
   return { title: question(id), content: effect, button, danger, act: async () => void (await change(...request(id))) };
 }
 
-/** Another member takes the place of one. If that has not joined yet, the dialog says how. */
+/** Replaces a member with another one. The dialog also explains how to join the replacement first. */
 export async function replaceMember({ node }) {
   const [{ node_id: id }, others] = await member(node);
   const option = (other) => [

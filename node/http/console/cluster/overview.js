@@ -1,4 +1,4 @@
-// The first page: one verdict, the last hour, and the newest logins and logouts.
+// The Overview page: cluster health, activity in the last hour, and recent logins and logouts.
 
 import { get, isOutage } from '../requests/api.js';
 import { firstSteps, loadApplications } from '../access/applications.js';
@@ -18,7 +18,7 @@ import { backups } from '../frame/verdict.js';
 const HOUR_MS = 3600 * 1000;
 const NEWEST_MAX = 5;
 
-/** The last answer. During an outage, the verdict matters most, and stands above old figures or none. */
+/** The most recent response. During an outage, the page still renders so that it can show the cluster's health. */
 let last = null;
 
 export const overview = {
@@ -63,13 +63,13 @@ const ofUsers = ({ active, visitors }) => active - visitors;
 const level = (name, activity, levelOf) =>
   tile(name, number(levelOf(activity.points.at(-1))), levels(activity, levelOf));
 
-/** A cluster that has seen no user for an hour may be new. Only then does the page ask for its applications. */
+/** Loads the applications only if the cluster has had no users for an hour, which suggests that it is new. */
 async function withApplications(activity) {
   const isUnused = activity.logins === 0 && !activity.points.some(ofUsers);
   return { ...activity, applications: isUnused && (await loadApplications()) };
 }
 
-/** Gives the newest logouts their receipts. A receipt never changes, so those of the last answer serve again. */
+/** Attaches receipts to the recent logouts. Receipts never change, so those already loaded are reused. */
 async function withReceipts(activity) {
   const known = (position) => last?.newest_logouts.find(({ receipt }) => receipt === position)?.kept;
   const withReceipt = async (logout) => ({
@@ -80,7 +80,7 @@ async function withReceipts(activity) {
   return { ...activity, newest_logouts: logouts };
 }
 
-/** A node counts from its start, so it may know less than an hour. */
+/** A node starts counting when it starts, so its history may cover less than an hour. */
 export const period = ({ since, now }) =>
   Date.parse(now) - Date.parse(since) < HOUR_MS - 60000 ? `since ${clock(since)}` : 'in the last hour';
 

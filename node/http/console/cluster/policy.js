@@ -1,4 +1,4 @@
-// The settings that all nodes share. The node checks each change, and the reader sees its effect before it is saved.
+// The Policy page. The node validates each change, and the operator reviews its effect before saving.
 
 import { Failure, ask, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
@@ -14,11 +14,11 @@ const PATH = '/admin/v1/policy';
 
 /** The policy that the page shows, and all its settings. */
 let shown = { policy: {}, settings: [] };
-/** What the reader has typed, by the name of the setting. */
+/** The operator's input, keyed by setting name. */
 const entries = new Map();
-/** What is wrong, by the name of the setting. The empty name is for the whole form. */
+/** Validation errors, keyed by setting name. The empty key holds an error for the whole form. */
 let errors = new Map();
-/** The answer to the last save. It is newer than what the page has loaded, until the page loads again. */
+/** The response to the last save, which is newer than the loaded policy until the next poll. */
 let saved = null;
 let isSaved = false;
 
@@ -47,7 +47,7 @@ export const policy = {
   },
 };
 
-/** The settings whose entry differs from the present value. Each has a `value` or an `error`. */
+/** The settings whose input differs from the current value. Each has a `value` or an `error`. */
 function changes() {
   const typed = shown.settings.filter(({ name }) => entries.has(name));
   return typed
@@ -160,7 +160,7 @@ function saveBar() {
   );
 }
 
-/** Lets all fields show the policy that is in force. */
+/** Resets all fields to the current policy. */
 function reset(hasSaved) {
   policy.discard();
   isSaved = hasSaved;
@@ -168,7 +168,7 @@ function reset(hasSaved) {
   document.querySelector('form.policy')?.reset();
 }
 
-/** Shows what is wrong with the changes. If nothing is, returns them and the node's answer to a dry run. */
+/** Validates the changes and shows any errors. If there are none, returns the changes and the dry run's response. */
 async function check() {
   const all = changes();
   const wanted = Object.fromEntries(all.map(({ setting, value }) => [setting.name, value]));
@@ -180,7 +180,7 @@ async function check() {
     if (!(failure instanceof Failure)) throw failure;
     found = refusals(failure.message, shown.settings);
   }
-  // The reader may have typed on meanwhile.
+  // The input may have changed while the request was in flight.
   if (JSON.stringify(changes()) !== JSON.stringify(all)) return null;
   errors = found;
   redraw();

@@ -1,7 +1,8 @@
-// The settings of the policy in plain words, by purpose. The node sends their units and bounds.
+// Descriptions of the policy settings, grouped by purpose. The node supplies their units and bounds.
 //
-// Each has a `label`, says `about` what it is, and which `effect` a change has on whom. `none` names the absent value,
-// `options` the values to choose from. A setting that is missing here stands under "Other", with the node's own help.
+// Each setting has a `label`, a description (`about`), and the `effect` of changing it. `none` is the label for an
+// unset value, and `options` lists the allowed values. A setting that is missing here appears under "Other", with the
+// help text from the node.
 
 const NEW_ONLY = 'Applies to new sessions. Existing sessions keep their expiration time.';
 const AT_ONCE = 'Applies immediately on all nodes.';
@@ -191,7 +192,7 @@ const GROUPS = [
   ],
 ];
 
-/** The groups with these settings of the node. Each setting has the members of both sources. */
+/** Groups the settings that the node reports, merging the node's fields with the descriptions above. */
 export function grouped(known) {
   const isDescribed = ({ name }) => GROUPS.some(([, settings]) => name in settings);
   const others = known

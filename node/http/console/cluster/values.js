@@ -1,10 +1,10 @@
-// The value of a setting in words, and as the reader types it. An entry is a `text`, and the `size` of its unit.
+// Formats and parses the values of policy settings. An entry is the `text` in a field and the `size` of its unit.
 
 import { UNITS, amount, number, plain, unitOf } from '../parts/format.js';
 
 export const hasUnits = (setting) => Object.hasOwn(UNITS, setting.unit ?? '');
 
-/** "30 days", "No limit", "End the oldest session". */
+/** "30 days", "No limit", "Revoke the oldest session". */
 export function inWords(setting, value) {
   if (value === null) return setting.none;
   if (hasUnits(setting)) return amount(value, setting.unit);
@@ -21,7 +21,7 @@ export function entryOf(setting, value) {
   return { text: typeof value === 'number' ? number(value / size) : plain(value), size };
 }
 
-/** Reads an entry. Returns its `value`, or an `error` that says what to type. `present` shows the type. */
+/** Parses an entry and returns its `value` or an `error`. `present`, the current value, determines the type. */
 export function valueOf(setting, { text, size }, present) {
   const typed = text.trim();
   if (typed === '') return setting.nullable ? { value: null } : { error: 'Enter a value.' };
@@ -48,8 +48,8 @@ function numberOf(setting, typed, size) {
 }
 
 /**
- * Splits the node's refusal by setting: "a: too small; b: above a (60)". Names become labels, and seconds get units.
- * What begins with no name stands under the empty name.
+ * Splits the node's error message by setting: "a: too small; b: above a (60)". Setting names are replaced with labels,
+ * and seconds are given units. Text that doesn't start with a setting name is stored under the empty key.
  */
 export function refusals(detail, settings) {
   const byName = (name) => settings.find((setting) => setting.name === name);

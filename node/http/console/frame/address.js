@@ -1,7 +1,7 @@
-// The part of the URL after `#` holds the view, its filters, its page and the open dialog:
-// `#/sessions/ann?status=ended&dialog=end&dialog.user=ann`. Browsers do not send this part to the node.
+// The URL fragment stores the view, its filters, its page, and the open dialog:
+// `#/sessions/ann?status=ended&dialog=end&dialog.user=ann`. Browsers don't send the fragment to the node.
 
-/** Has the event `moved` after each change of the address. */
+/** Emits `moved` whenever the address changes. */
 export const address = new EventTarget();
 
 const isOfDialog = (name) => name === 'dialog' || name.startsWith('dialog.');
@@ -14,13 +14,13 @@ function decode(text) {
   }
 }
 
-/** The address of a view. `id` names what it shows. Empty members of `query` are left out. */
+/** The address of a view. `id` identifies what the view shows. Empty `query` parameters are omitted. */
 export function href(view, id = '', query = {}) {
   const search = String(new URLSearchParams(Object.entries(query).filter(([, value]) => value)));
   return `#/${view}${id === '' ? '' : `/${encodeURIComponent(id)}`}${search && `?${search}`}`;
 }
 
-/** The present address. `page` is the address without the dialog. */
+/** The current address. `page` is the address without the dialog. */
 export function here() {
   const [, view, id, search] = /^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s.exec(location.hash);
   const all = [...new URLSearchParams(search)];
@@ -30,7 +30,7 @@ export function here() {
   return { view, id: decode(id), query, page: href(view, decode(id), query), dialog: dialog.name ? dialog : null };
 }
 
-/** The address of the present view with other filters. */
+/** The address of the current view with different filters. */
 export function withQuery(query) {
   const { view, id } = here();
   return href(view, id, query);
@@ -45,20 +45,20 @@ export function go(to, state = {}) {
   tell();
 }
 
-/** The address of the present page with a dialog. */
+/** The address of the current page with a dialog open. */
 export function withDialog(name, parameters = {}) {
   const named = Object.entries(parameters).map(([key, value]) => [`dialog.${key}`, value]);
   return withQuery({ ...here().query, dialog: name, ...Object.fromEntries(named) });
 }
 
-/** Opens a dialog. It takes the place of an open one, so that Back always returns to the page. */
+/** Opens a dialog. It replaces any open dialog in the history, so that Back always returns to the page. */
 export function goToDialog(name, parameters) {
   if (here().dialog) history.replaceState(history.state, '', withDialog(name, parameters));
   else history.pushState({ isOverPage: true }, '', withDialog(name, parameters));
   tell();
 }
 
-/** Takes the dialog out of the address. With `next`, that address takes the place of the dialog. */
+/** Removes the dialog from the address. If `next` is given, it replaces the dialog's history entry. */
 export function leaveDialog(next) {
   if (!here().dialog) return;
   if (!next && history.state?.isOverPage) return history.back();

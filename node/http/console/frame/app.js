@@ -1,4 +1,4 @@
-// Starts the console: signs the reader in and out, and runs the frame, the router and the checks in between.
+// The console's entry point. It handles sign-in and sign-out, and starts the frame, the router, and health polling.
 
 import { closeSession, events, openSession } from '../requests/api.js';
 import { caller, can, forget, identify, noteUse, onOtherTab, unusedForMs } from '../requests/caller.js';
@@ -17,7 +17,7 @@ import { nameTab } from './tab.js';
 const IDLE_MAX_MS = 30 * 60 * 1000;
 const ENDED = 'Your console session has ended. Sign in again.';
 
-/** What asks the node again and again. */
+/** The polling loops that are running. */
 let loops = [];
 
 /** Replaces the page. With `keepsReceipts`, a dialog with a receipt stays open over the new one. */
@@ -31,7 +31,7 @@ function show(content, keepsReceipts) {
   document.body.prepend(content);
 }
 
-/** Shows the form for signing in. `note` says why the reader sees it. */
+/** Shows the sign-in form. `note` explains why the operator has to sign in. */
 function showSignIn(note, keepsReceipts = false) {
   nameTab('Sign in');
   const error = h('div', {}, note && h('p', { class: 'note', role: 'status' }, note));
@@ -89,7 +89,7 @@ async function signOut(note) {
   showSignIn(note);
 }
 
-/** Shows the frame if the browser has a cookie that the node does not refuse, else the form for signing in. */
+/** Shows the console if the node accepts the browser's cookie, and the sign-in form otherwise. */
 async function begin() {
   await identify();
   if (!caller) return showSignIn(null, true);
@@ -100,21 +100,21 @@ async function begin() {
 
 const beginOrSayWhy = () => begin().catch((failure) => showSignIn(failure.status === 401 ? ENDED : failure.message));
 
-// A reader who ends the sessions of all users ends this one too, and still wants the receipt.
+// Revoking the sessions of all users also revokes this one, but the operator still needs to see the receipt.
 events.addEventListener('signedout', () => {
   const wasSignedIn = caller;
   forget();
   if (wasSignedIn) showSignIn(ENDED, true);
 });
 events.addEventListener('changed', () => loops[0]?.now());
-// The sign-in needs a majority of the nodes. Without one, the reader needs the verdict most.
+// Signing in requires a quorum, so the sign-in page has to explain an outage too.
 health.addEventListener('checked', () => {
   const place = document.querySelector('#outage');
   if (place) fill(place, health.outage && verdictCard(false));
 });
 onOtherTab(beginOrSayWhy);
 
-// The page itself asks the node all the time, so only the reader's own actions count as use.
+// The page polls the node constantly, so only the operator's own input counts as activity.
 for (const action of ['pointerdown', 'keydown']) addEventListener(action, () => caller && noteUse(), { passive: true });
 setInterval(() => {
   if (caller && unusedForMs() >= IDLE_MAX_MS) signOut('You were signed out after 30 minutes of inactivity.');

@@ -1,5 +1,5 @@
-// The search in the header. It finds users, addresses, sessions and receipts, and the session of a token or a JWT.
-// A credential goes into the body of a request, never into a URL.
+// The search box in the header. It finds users, IP addresses, sessions, and receipts, and resolves a token or JWT to
+// its session. Credentials are sent in the request body, never in a URL.
 
 import { go, href } from './address.js';
 import { Failure, SCAN, ask } from '../requests/api.js';
@@ -10,14 +10,14 @@ import { named } from '../parts/parts.js';
 import { unseenUsers } from '../sessions/stored.js';
 import { unescaped } from '../parts/visible.js';
 
-/** The search waits so long for the next keystroke. */
+/** How long the search waits for the next keystroke. */
 const PAUSE_MS = 100;
 const SHOWN_MAX = 8;
 const USER_ID_MAX_BYTES = 255;
 
 const isJwt = (text) => /^eyJ[\w-]*\.[\w-]+\.[\w-]*$/.test(text);
 
-/** What people paste: with quotes, or as a whole header. */
+/** Strips the quotes or the header name that people paste along with a credential. */
 const cleaned = (text) =>
   text
     .trim()
@@ -25,8 +25,8 @@ const cleaned = (text) =>
     .replace(/^(["'])((?:cft_|eyJ|ses_).*)\1$/, '$2');
 
 /**
- * Users whose id contains `text` or is shown with it, and sessions from the address `text`. An escape may stand for a
- * hidden character or for itself: `isAmbiguous` says that there are users of both kinds.
+ * Finds users whose raw or escaped ID contains `text`, and sessions from the IP address `text`. An escape sequence can
+ * be either a hidden character or literal text, so `isAmbiguous` is set if users of both kinds match.
  */
 export async function search(text, limit) {
   const containing = (part) => ask('/admin/v1/search', { text: part, limit }, SCAN);
@@ -40,7 +40,7 @@ export async function search(text, limit) {
 
 export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active sessions');
 
-/** Returns what the text names: `hits`, `none`, which says why there is none, and `doubt`, why none is marked. */
+/** Returns the `hits`, along with `none` (why there are no hits) or `doubt` (why no hit is preselected). */
 async function find(text) {
   if (text.startsWith('cft_') || isJwt(text)) return ofCredential(text);
   if (text.startsWith('cfk_')) return { hits: [], none: 'This is an API key. Search for a user or session instead.' };
@@ -68,7 +68,7 @@ async function find(text) {
     hits.push({ kind: 'search', title: 'More users …', about: '', to: href('sessions', '', { q: text }) });
   }
   if (found.isAmbiguous) return { hits, doubt: 'Select a user. <U+…> is a hidden character only if highlighted.' };
-  // A session token that an application has chosen looks like any other text.
+  // A session token supplied by an application has no recognizable prefix.
   const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
   if (own?.hits?.length) return own;
   const none = 'No such user. No user ID contains this text, and no session has this IP address.';
@@ -91,7 +91,7 @@ async function ofCredential(text) {
   }
 }
 
-/** The field with its list of hits. Enter opens the marked hit, which is the best one at first, unless in doubt. */
+/** The search field and its results. Enter opens the selected hit. The best hit is preselected unless ambiguous. */
 export function searchBox() {
   let [hits, marked, timer, latest] = [[], 0, null, null];
   let running = Promise.resolve();
@@ -128,7 +128,7 @@ export function searchBox() {
     document.querySelector('main h1')?.focus();
     go(to, state);
   };
-  /** Searches the present text once. Returns whether the field still has that text. */
+  /** Searches for the current text once. Returns whether the field still contains that text. */
   const look = () => {
     clearTimeout(timer);
     const text = cleaned(input.value);
@@ -136,7 +136,7 @@ export function searchBox() {
     if (latest?.text === text) return latest.done;
     const mine = { text };
     latest = mine;
-    // A search visits all sessions, so only one runs at a time. Texts that are outdated by then are left out.
+    // A search scans all sessions, so only one runs at a time. Queued searches that are outdated are skipped.
     mine.done = running
       .then(() => latest === mine && find(text))
       .catch((failure) => {

@@ -1,4 +1,4 @@
-// What stands around every view: the menu, the search, the verdict, and who has signed in.
+// The layout around every view: the menu, the search box, the cluster status, and the name of the API key.
 
 import { address, here, href } from './address.js';
 import { caller, can } from '../requests/caller.js';

@@ -1,16 +1,16 @@
-// Shows the view and the dialog that the address names, and keeps the view up to date.
+// Shows the view and the dialog that the address specifies, and keeps the view up to date.
 //
-// A view is an object:
-// - `title`: its name, for the tab of the browser and for errors.
-// - `load(address, loadedBefore)`: asks the node, every `everyMs(address)`.
+// A view is an object with these fields:
+// - `title`: its name, used in the browser tab and in errors.
+// - `load(address, loadedBefore)`: fetches its data. It is called again after `everyMs(address)` milliseconds.
 // - `draw(loaded, address)`: returns the content.
-// - `showsHealth`: it shows the verdict, and the router draws it again after each check.
-// - `keepsScroll`: another query changes only a part of it, so the page stays where it is.
-// - `followsFeed(address)`: whether it loads again at once after a revocation.
-// - `hasChanges()` and `discard()`, if it has a form that the reader may leave unsaved.
+// - `showsHealth`: the view shows the cluster's health, so the router redraws it after each health check.
+// - `keepsScroll`: changing the query affects only part of the view, so the scroll position is preserved.
+// - `followsFeed(address)`: whether to reload immediately after a revocation.
+// - `hasChanges()` and `discard()`: for a view with a form that can have unsaved changes.
 //
-// A dialog is a function. It gets its parameters from the address, and returns what `openDialog` takes. With
-// `leadsTo()`, it can name the address that follows when it closes.
+// A dialog is a function that receives its parameters from the address and returns the options for `openDialog`. Those
+// can include `leadsTo()`, which returns the address to go to when the dialog closes.
 
 import { address, go, here, leaveDialog, withDialog } from './address.js';
 import { Failure, events, isOutage } from '../requests/api.js';
@@ -24,14 +24,14 @@ import { repeat } from '../requests/repeat.js';
 import { nameTab } from './tab.js';
 
 const EVERY_MS = 3000;
-/** The router keeps the data of so many pages, so that Back shows them at once. */
+/** The number of pages whose data is cached, so that Back shows them immediately. */
 const KEPT_MAX = 20;
 
 /** The views and the dialogs by name, each with the scopes that it needs; `null` while the router is stopped. */
 let routes = null;
-/** The page that the address names. */
+/** The page that the address specifies. */
 let page = null;
-/** The address whose content is on the screen. It differs from that of `page` until the first answer. */
+/** The address whose content is on screen. It differs from `page.at` until the first response arrives. */
 let drawn = null;
 let dialogKey = null;
 const kept = new Map();
@@ -71,7 +71,7 @@ function route() {
   if (isOtherDialog && key) showDialog(at.dialog, key);
 }
 
-/** With `isReturn`, the reader has come by Back or Forward, and finds the page scrolled as it was. */
+/** `isReturn` means that the page was reached with Back or Forward, so its scroll position is restored. */
 function openPage(at, isReturn) {
   page?.loop.stop();
   if (page) keep(page);
@@ -111,13 +111,13 @@ const missing = (scopes) => ({
 
 function content({ view, at, loaded, failure }) {
   const error = failure && !isOutage(failure) && problem(failure);
-  // A busy node fails now and then. What it answered before is still of use.
+  // Requests to a busy node fail occasionally, and its previous response is still useful.
   if (loaded && (!error || failure.status >= 429)) return [error, view.draw(loaded.value, at)];
   if (error) return [heading(view.title), error];
   return [heading(view.title), empty('This page is unavailable', 'It will load when the node is available again.')];
 }
 
-/** Draws the view again from what it has loaded. The previous page stays on the screen until this one has an answer. */
+/** Redraws the view from its loaded data. The previous page stays on screen until this one has a response. */
 export function redraw() {
   if (!page || !(page.loaded || page.failure)) return;
   const [before, { at, view }, focused] = [drawn, page, document.activeElement];
@@ -156,14 +156,14 @@ async function showDialog(parameters, key) {
   openDialog({ ...wanted, onClose: () => here().page === opened.at.page && leaveDialog(wanted.leadsTo?.()) });
 }
 
-/** The dialog with the parameters `from` has become another one. If it is still open, the address names that one. */
+/** Changes the address to refer to a different dialog, if the one with the parameters `from` is still open. */
 export function renameDialog(from, name, parameters) {
   if (dialogKey !== JSON.stringify(from)) return;
   history.replaceState(history.state, '', withDialog(name, parameters));
   dialogKey = JSON.stringify(here().dialog);
 }
 
-/** Returns to the page with the unsaved form, and asks there. */
+/** Returns to the page with the unsaved form and asks for confirmation there. */
 function askBeforeLeaving() {
   const [target, isNew] = [location.hash, !history.state?.isSeen];
   if (isNew) history.back();
@@ -171,7 +171,7 @@ function askBeforeLeaving() {
   unlessChanged(() => (isNew ? go(target) : history.back()));
 }
 
-/** Runs `leave`. If the page has an unsaved form, the reader has to agree first. */
+/** Runs `leave`, after asking for confirmation if the page has unsaved changes. */
 export function unlessChanged(leave) {
   const view = page?.view;
   if (!view?.hasChanges?.()) return leave();

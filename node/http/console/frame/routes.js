@@ -1,4 +1,4 @@
-// The menu, the views and the dialogs, each with the scopes that it needs. Every console has `admin:read`.
+// The menu, views, and dialogs, each with the scopes that it requires. Every console session has `admin:read`.
 
 import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from '../access/apikeys.js';
 import { APPLICATION_SCOPES, addApplication, applications, removeApplication } from '../access/applications.js';
@@ -18,7 +18,7 @@ import { ofAddress, sessions } from '../sessions/sessions.js';
 
 const READ = ['sessions:read'];
 
-/** `menu` is the icon of a view in the menu. `under` names the item that is marked for a view without one. */
+/** `menu` is the view's menu icon. For a view that isn't in the menu, `under` is the menu item to highlight. */
 export const VIEWS = {
   overview: { view: overview, scopes: [], menu: 'overview' },
   sessions: { view: sessions, scopes: READ, menu: 'user' },

@@ -1,4 +1,4 @@
-// Shows the verdict: in the header, above a view during an outage, and in full.
+// Renders the cluster's health: in the header, as a banner during an outage, and as a detailed card.
 
 import { href } from './address.js';
 import { h } from '../parts/dom.js';
@@ -10,7 +10,7 @@ import { verdict } from './verdict.js';
 
 export const present = () => verdict(health);
 
-/** A step, with its commands set as code. */
+/** One step of a fix, with its commands formatted as code. */
 const step = (text) =>
   h(
     'li',
@@ -27,7 +27,7 @@ export function statusLink() {
   ];
 }
 
-/** Says why a view shows nothing new; nothing while the node answers. */
+/** The banner that explains why a view isn't updating. Returns `null` unless there is an outage. */
 export function outageNote() {
   if (!health.outage) return null;
   return h(
@@ -67,7 +67,7 @@ function chip(member) {
   );
 }
 
-/** The verdict with what to do. With `hasMembers`, it also has a line with all nodes. */
+/** The health card, with suggested fixes. With `hasMembers`, it also lists the nodes. */
 export function verdictCard(hasMembers) {
   const { level, title, effect, steps } = present();
   return h(

@@ -1,4 +1,4 @@
-// The title of the browser's tab: the view, and before it the verdict unless that is good.
+// The title of the browser tab: the name of the view, preceded by the cluster's status if there is a problem.
 
 import { caller } from '../requests/caller.js';
 import { health } from '../requests/health.js';
@@ -9,7 +9,7 @@ const SIGNS = { bad: '✕', warn: '⚠' };
 let view = null;
 
 function draw() {
-  // Before the sign-in, the page knows only of outages.
+  // Before sign-in, the only status available is whether there is an outage.
   const { level, short } = caller || health.outage ? present() : {};
   document.title = [SIGNS[level] && `${SIGNS[level]} ${short}`, view, 'Curfew'].filter(Boolean).join(' – ');
 }

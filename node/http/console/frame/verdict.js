@@ -1,8 +1,8 @@
-// Shows the findings of the node as one verdict. Its only own rule is for a node that does not answer.
+// Summarizes the node's findings as one verdict. The console adds its own only when the node returns no findings.
 
 import { clock, sentence } from '../parts/format.js';
 
-/** For each condition of `/readyz`: its name while it holds, and while it fails. */
+/** The labels for each `/readyz` condition: one for when it passes and one for when it fails. */
 export const CONDITIONS = {
   formed: ['Member of a cluster', 'Not a member of a cluster'],
   keys: ['Signing keys are available', 'Signing keys are unavailable'],
@@ -20,12 +20,12 @@ export const CONDITIONS = {
 const LEVELS = { ok: 'good', warning: 'warn', failure: 'bad' };
 
 const since = (moment) => (moment ? ` since ${clock(moment)}` : '');
-/** A text of the node, with its moments in the reader's time zone. */
+/** Converts the timestamps in a message from the node to the browser's time zone. */
 const local = (text) => text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (moment) => clock(moment));
 
 /**
- * `level` is `good`, `warn`, `bad` or `plain`. `short` fits the header. `title` and `effect` say what is, and what
- * that means for users. `steps` say what to do; text between backticks is a command.
+ * `level` is `good`, `warn`, `bad`, or `plain`. `short` is the summary for the header. `title` describes the situation,
+ * `effect` its impact on users, and `steps` the fix. Text between backticks is a command.
  */
 export function verdict(health) {
   const self = health.nodeId ? `Node ${health.nodeId}` : 'This node';
@@ -64,7 +64,7 @@ const lost = (self, time) => ({
   ],
 });
 
-/** The newest backup of all members, and what the node has found about backups. */
+/** The most recent backup on any member, and the node's findings about backups. */
 export function backups({ members, findings }) {
   const known = members.map((member) => member.backups).filter(Boolean);
   const moments = known.map(({ last_at: at }) => at).filter(Boolean);

@@ -1,4 +1,4 @@
-// Dialogs that ask before something changes. The element `dialog` keeps the focus inside, and Escape closes it.
+// Confirmation dialogs. The native `dialog` element traps the focus and closes on Escape.
 
 import { fill, h } from './dom.js';
 import { sentence } from './format.js';
@@ -11,8 +11,8 @@ export const focusPage = (element) =>
   });
 
 /**
- * Removes the dialogs of the page that the reader leaves. A dialog stays while it waits for the node, because the
- * answer may have a secret, and until the reader has stored the secret. With `keepsReceipts`, receipts stay too.
+ * Removes the current page's dialogs. A dialog stays open while its request is in flight, because the response may
+ * contain a secret, and then until the secret has been saved. With `keepsReceipts`, receipts also stay open.
  */
 export function removeDialogs(keepsReceipts = false) {
   const stays = `.waits, :has(.once)${keepsReceipts ? ', :has(.receipt)' : ''}`;
@@ -21,7 +21,7 @@ export function removeDialogs(keepsReceipts = false) {
   if (all.length > 0) focusPage(all[0].openedFrom);
 }
 
-/** A secret that the node cannot show again. Its dialog stays until the reader says that it is stored. */
+/** A secret that the node can't show again. Its dialog stays open until the operator confirms saving it. */
 export const secret = (about, text, ...more) =>
   h(
     'div',
@@ -37,13 +37,13 @@ addEventListener('beforeunload', (event) => {
 });
 
 /**
- * Opens a dialog. `content` says what will happen. Without `act`, the dialog only shows it.
+ * Opens a dialog. `content` describes what will happen. Without `act`, the dialog is informational.
  *
- * `act` gets the form's data, and a function that draws the progress. The dialog shows what `act` returns, or closes.
- * An error stays in the dialog, beside its field if it names one, so that the reader can change the form.
+ * `act` receives the form data and a function that draws progress. The dialog shows what `act` returns, or closes if it
+ * returns nothing. An error appears next to the field that it refers to, so that the operator can correct it.
  *
- * With `danger`, Enter in a field does not confirm: the reader has to choose the button. With `typed`, the reader also
- * has to type this number. `onClose` runs when the reader has closed the dialog, or `act` has.
+ * With `danger`, pressing Enter in a field doesn't confirm; the operator has to select the button. With `typed`, the
+ * operator also has to type that number. `onClose` runs after the operator or `act` closes the dialog.
  */
 export function openDialog({ title, content = [], button, cancel = 'Cancel', danger, typed, act, onClose }) {
   const [heading, body] = [h('h2', { id: 'dialog-title' }, title), h('div', {})];
@@ -52,7 +52,7 @@ export function openDialog({ title, content = [], button, cancel = 'Cancel', dan
   let hasResult = false;
   const close = () => dialog.close();
   dialog.addEventListener('close', () => {
-    // Escape closes a dialog too. But a request that is sent cannot be cancelled, and its answer may have a secret.
+    // Escape also closes a dialog, but a request in flight can't be canceled, and its response may contain a secret.
     const isDue = dialog.matches('.waits') && !hasResult;
     if (isDue || dialog.querySelector('.once')) return dialog.showModal();
     dialog.remove();
@@ -62,7 +62,7 @@ export function openDialog({ title, content = [], button, cancel = 'Cancel', dan
   const focusFirst = () => (body.querySelector('[data-first], input, select') ?? body.querySelector('button'))?.focus();
 
   const showResult = (result) => {
-    // A receipt has a heading of its own.
+    // A receipt has its own heading.
     heading.classList.toggle('unseen', result.matches('.receipt'));
     if (!hasResult) body.replaceChildren();
     fill(body, result, h('div', { class: 'actions' }, lastButton(result, close)));
@@ -123,7 +123,7 @@ const typedField = (number) =>
     inputmode: 'numeric',
   });
 
-/** The button below a result. One more Enter must not give up a secret, so that button does not get the focus. */
+/** The button below a result. It doesn't get the focus for a secret, so an extra Enter can't discard the secret. */
 function lastButton(result, close) {
   if (!result.matches('.once')) return h('button', { type: 'button', 'data-first': true, onclick: close }, 'Close');
   const stored = ({ target }) => {
@@ -133,7 +133,7 @@ function lastButton(result, close) {
   return h('button', { type: 'button', class: 'main', onclick: stored }, 'I have saved it');
 }
 
-/** Shows an error beside the field whose name it begins with, else above the buttons. `null` removes all errors. */
+/** Shows an error next to the field that its message starts with, or above the buttons. `null` clears all errors. */
 function showFailure(form, failure) {
   form.querySelectorAll('.error, .failure').forEach((place) => place.replaceChildren());
   form.querySelectorAll('[aria-invalid]').forEach((input) => input.removeAttribute('aria-invalid'));

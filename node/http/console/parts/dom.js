@@ -1,5 +1,5 @@
-// Builds the elements of the page. Texts become text nodes, so no text from outside can become HTML. Their
-// invisible characters become escapes.
+// Builds and updates DOM elements. Strings always become text nodes, so untrusted text is never parsed as HTML.
+// Invisible characters are shown as escape sequences.
 
 import { escaped } from './visible.js';
 
@@ -19,20 +19,20 @@ function filled(element, attributes, children) {
   return element;
 }
 
-/** A text with its escapes. They have a colour, so a user id that only spells an escape looks different. */
+/** Highlights the escape sequences in a string, to distinguish them from a user ID that merely looks like one. */
 export const visible = (text, isWhole) =>
   escaped(text, isWhole).map((part, at) => (at % 2 ? h('span', { class: 'escape' }, part) : part));
 
 /** Creates an element. It leaves out attributes and children that are `null` or `false`. */
 export const h = (tag, attributes = {}, ...children) => filled(document.createElement(tag), attributes, children);
 
-/** The same for an element of a drawing. */
+/** Like `h`, for SVG elements. */
 export const svg = (tag, attributes = {}, ...children) =>
   filled(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
 
 /**
- * Makes `shown` look like `wanted`, and changes only what differs. So a live page keeps its focus and its selection.
- * An element with `data-key` stays with its key: a focused button never becomes the button of another session.
+ * Patches `shown` to match `wanted`, changing only what differs, so that a live page keeps its focus and selection.
+ * Elements with `data-key` are matched by key, so a focused button is never reused for a different session.
  */
 function update(shown, wanted) {
   if (shown.nodeName !== wanted.nodeName || shown.id !== wanted.id) return shown.replaceWith(wanted);
@@ -40,7 +40,7 @@ function update(shown, wanted) {
     if (shown.data !== wanted.data) shown.data = wanted.data;
     return;
   }
-  // The reader has opened a `details`, so `open` stays.
+  // Keep `open`, because the operator may have expanded a `details` element.
   for (const { name } of [...shown.attributes]) {
     if (!wanted.hasAttribute(name) && name !== 'open') shown.removeAttribute(name);
   }
@@ -51,7 +51,7 @@ function update(shown, wanted) {
   updateChildren(shown, [...wanted.childNodes]);
 }
 
-/** Gives `parent` these children, in the way of `update`. */
+/** Patches the children of `parent`, as `update` does. */
 function updateChildren(parent, children) {
   const keyOf = (node) => node.dataset?.key;
   const wantedKeys = new Set(children.map(keyOf));
@@ -69,7 +69,7 @@ function updateChildren(parent, children) {
   for (const child of children) {
     const old = keyOf(child) ? kept.get(keyOf(child)) : next && !keyOf(next) && next;
     kept.delete(keyOf(child));
-    // An element loses the focus when it moves. So what stands before it goes.
+    // Moving an element takes away its focus, so remove the nodes in front of it instead.
     while (old && next !== old && !keyOf(next)) removeNext();
     if (old && old === next) next = next.nextSibling;
     else parent.insertBefore(old || child, next);
@@ -78,5 +78,5 @@ function updateChildren(parent, children) {
   while (next) removeNext();
 }
 
-/** Gives `parent` this content in the way of `update`. The content may be all that `h` takes as children. */
+/** Patches the content of `parent`, as `update` does. It accepts the same children as `h`. */
 export const fill = (parent, ...content) => updateChildren(parent, [...h('div', {}, content).childNodes]);

@@ -1,4 +1,4 @@
-// Numbers, durations and moments in words.
+// Formats numbers, durations, and timestamps.
 
 import { h } from './dom.js';
 
@@ -51,24 +51,24 @@ export function duration(seconds) {
   return count(Math.round(seconds / size), unit);
 }
 
-/** How long a refusal took: "0.8 ms", "13 ms", "2.1 s". */
+/** Formats a latency: "0.8 ms", "13 ms", "2.1 s". */
 export function elapsed(microseconds) {
   const ms = microseconds / 1000;
   if (ms >= 999.5) return `${(ms / 1000).toFixed(1)} s`;
   return `${ms < 1 ? Math.max(0.1, ms).toFixed(1) : Math.round(ms)} ms`;
 }
 
-// The page is in English. Other languages put invisible characters into a date, which would show as escapes.
+// The locale is fixed because some locales put invisible characters in dates, which would appear as escape sequences.
 const LOCAL = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: 'long' });
 const DAY = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium' });
 const CLOCK = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', timeZoneName: 'short' });
 
-/** The reader's time zone: "Europe/Lisbon". */
+/** The browser's time zone: "Europe/Lisbon". */
 export const ZONE = LOCAL.resolvedOptions().timeZone;
 
 export const utc = (moment) => `${new Date(moment).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
-/** "08:15 CET" in the reader's time zone, with the date if that is not today. */
+/** "08:15 CET" in the browser's time zone, with the date unless it is today. */
 export function clock(moment) {
   const date = new Date(moment);
   const isToday = date.toDateString() === new Date().toDateString();
@@ -82,29 +82,29 @@ function hoverable(moment, text) {
 
 const secondsUntil = (moment) => (new Date(moment) - Date.now()) / 1000;
 
-/** A past moment: "3 minutes ago". The exact time shows on hover. */
+/** A time in the past: "3 minutes ago". The exact time appears on hover. */
 export function ago(moment) {
   if (!moment) return '–';
   const seconds = -secondsUntil(moment);
   return hoverable(moment, seconds < 60 ? 'just now' : `${duration(seconds)} ago`);
 }
 
-/** A moment that may be in the future: "in 30 days". */
+/** A time that may be in the future: "in 30 days". */
 export function when(moment) {
   const seconds = moment ? secondsUntil(moment) : 0;
   return seconds >= 1 ? hoverable(moment, `in ${duration(seconds)}`) : ago(moment);
 }
 
-/** A moment in the reader's time zone, to the second. */
+/** A timestamp in the browser's time zone, to the second. */
 export const exactly = (moment) => hoverable(moment, LOCAL.format(new Date(moment)));
 
-/** A text of the node, with its moments in the reader's time zone. */
+/** A message from the node, with its timestamps converted to the browser's time zone. */
 export const prose = (text) =>
   text.split(/(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/).map((part, at) => (at % 2 ? exactly(part) : part));
 
-/** A text of the node as a sentence. It leaves a name such as `user_id` in lower case. */
+/** Capitalizes and punctuates a message from the node. An identifier such as `user_id` stays in lowercase. */
 export const sentence = (text) =>
   text.replace(/^[a-z](?=[a-z]*\b(?![.:]))/, (first) => first.toUpperCase()).replace(/[^.!?]$/, '$&.');
 
-/** A JSON value as text; a text without its quotes. */
+/** Formats a JSON value. Strings are shown without quotes. */
 export const plain = (value) => (typeof value === 'string' ? value : JSON.stringify(value));

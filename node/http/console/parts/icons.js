@@ -1,4 +1,4 @@
-// Line icons. Each stands beside a word, so screen readers skip it.
+// Line icons. Each one accompanies a label, so it is hidden from screen readers.
 
 import { h, svg } from './dom.js';
 

@@ -1,10 +1,10 @@
-// The parts that all views are made of.
+// The UI components that the views share.
 
 import { goToDialog, here, href, withQuery } from '../frame/address.js';
 import { h, visible } from './dom.js';
 import { count, number, sentence } from './format.js';
 
-/** The heading of a view, with a sentence below it and buttons beside it. */
+/** The heading of a view, with an optional description and buttons. */
 export const heading = (title, about, ...actions) =>
   h(
     'div',
@@ -13,7 +13,7 @@ export const heading = (title, about, ...actions) =>
     actions.flat().some(Boolean) && h('div', { class: 'actions' }, actions),
   );
 
-/** A part of a view. `about` is a sentence below the title, `action` a button beside it. */
+/** A section of a view. `about` is a description below the title, and `action` is a button next to it. */
 export const section = (title, { about, action }, ...content) =>
   h(
     'section',
@@ -27,39 +27,39 @@ export const section = (title, { about, action }, ...content) =>
     content,
   );
 
-/** Words that matter less than those beside them. */
+/** Secondary text. */
 export const quiet = (...words) => h('span', { class: 'quiet' }, words);
 
-/** A state as a word with a colour: `good`, `bad`, `warn` or `plain`. */
+/** A colored status label. `level` is `good`, `bad`, `warn`, or `plain`. */
 export const badge = (level, text) => h('span', { class: `badge ${level}` }, text);
 
-/** Stands in place of a list that has nothing. */
+/** The placeholder for an empty list. */
 export const empty = (title, ...text) =>
   h('div', { class: 'card empty' }, h('strong', {}, title), text.length > 0 && h('p', {}, text));
 
 /** The message of an error. Screen readers read it aloud. */
 export const problem = (failure) => h('p', { class: 'problem', role: 'alert' }, sentence(failure.message));
 
-/** A long id on one line. If it does not fit, it ends with "…", and shows in full on hover. */
+/** A long ID on one line. If it doesn't fit, it is truncated with "…" and shown in full on hover. */
 export const shortId = (text) => h('code', { class: 'cut', title: text }, text);
 
-/** A longer word may break anywhere, or it would widen its table too much. */
+/** Words longer than this may break anywhere, so that they don't widen their table. */
 const WORD_MAX = 24;
 
-/** Lets a line break between the words of a text, and after a slash, but not inside a name or an address. */
+/** Allows line breaks between words and after a slash, but not inside a name or an address. */
 const wholeWords = (text) =>
   text
     .split(/( +)|(?<=[^/]\/)(?!\/)/)
     .filter(Boolean)
     .map((part) => (part.trim() && part.length <= WORD_MAX ? h('span', { class: 'word' }, part) : part));
 
-/** In other scripts, boxes around the words could change their order. */
+/** Only ASCII text is split into words, because separate boxes could reorder right-to-left text. */
 const isPlain = (text) => /^[!-~]([ -~]*[!-~])?$/.test(text);
 
 /** A command, a name or an address. */
 export const code = (text) => h('code', {}, isPlain(text) ? wholeWords(text) : text);
 
-/** A text from outside. Its writing direction does not change the words around it. */
+/** Untrusted text, isolated so that its writing direction doesn't affect the surrounding words. */
 export const named = (text) =>
   h('bdi', {}, typeof text !== 'string' ? text : isPlain(text) ? wholeWords(text) : visible(text, true));
 
@@ -69,7 +69,7 @@ export const userLink = (id) =>
 /** Parts of a line, with a dot between them. */
 export const dotted = (...parts) => parts.filter(Boolean).map((part, at) => [at > 0 && ' · ', part]);
 
-/** A text of the node, with its commands set as code. */
+/** A message from the node, with its commands formatted as code. */
 export const withCode = (text) =>
   sentence(text)
     .split('`')
@@ -79,10 +79,10 @@ export const withCode = (text) =>
 export const opens = (text, name, parameters = {}, attributes = {}) =>
   h('button', { type: 'button', onclick: () => goToDialog(name, parameters), ...attributes }, text);
 
-/** What the buttons say for a moment after they have copied, by their text. A live view draws them again meanwhile. */
+/** The temporary label of each Copy button, keyed by the copied text, so that it survives a redraw. */
 const copied = new Map();
 
-/** A button that copies a text. */
+/** A button that copies `text` to the clipboard. */
 export function copies(label, text) {
   const copy = async ({ currentTarget: button }) => {
     const isCopied = await navigator.clipboard.writeText(text).then(
@@ -100,8 +100,8 @@ export function copies(label, text) {
 }
 
 /**
- * A table whose rows become cards where it is narrow. Each row is a key and its cells, in the order of `columns`.
- * A column "Actions" has no visible name.
+ * A table whose rows become cards on narrow screens. Each row is a key followed by its cells, in the order of
+ * `columns`. The header of an "Actions" column is hidden.
  */
 export function table(caption, columns, rows) {
   const kind = (name) => (name === 'Actions' ? 'last' : null);
@@ -123,7 +123,7 @@ export function table(caption, columns, rows) {
   );
 }
 
-/** Names and values, one pair a line. */
+/** A list of name-value pairs, one per line. */
 export const facts = (pairs) =>
   h(
     'dl',
@@ -131,14 +131,14 @@ export const facts = (pairs) =>
     pairs.filter(Boolean).map(([name, ...value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))),
   );
 
-/** What the reader needs seldom. It opens on a click. */
+/** A collapsed section for details that are rarely needed. */
 export const folded = (summary, ...content) => h('details', {}, h('summary', {}, summary), content);
 
-/** A figure with its name. */
+/** A card with one statistic and its label. */
 export const tile = (name, value, ...more) =>
   h('div', { class: 'card tile' }, h('div', { class: 'quiet' }, name), h('div', { class: 'figure' }, value), more);
 
-/** A labelled input. A dialog writes the node's error about it into the last element. */
+/** A labeled input. Dialogs write the node's validation error into its last element. */
 export function field(label, attributes, hint) {
   const id = `field-${attributes.name}`;
   return h(
@@ -156,7 +156,7 @@ export function field(label, attributes, hint) {
   );
 }
 
-/** A labelled list to choose from. Each option is a value and its text. With `none`, the reader may choose that. */
+/** A labeled drop-down list. Each option is a value and a label. `none` is the label of an optional empty choice. */
 export function choice(label, name, options, none) {
   const id = `field-${name}`;
   return h(
@@ -172,7 +172,7 @@ export function choice(label, name, options, none) {
   );
 }
 
-/** A labelled check box, or with `type` a radio button. */
+/** A labeled checkbox, or a radio button if `type` says so. */
 export const check = (label, attributes, hint) =>
   h(
     'label',
@@ -181,10 +181,10 @@ export const check = (label, attributes, hint) =>
     h('span', {}, label, hint && h('small', {}, hint)),
   );
 
-// The address holds the cursor of each page up to the present one. So "Previous" works after a reload too.
+// The address stores the cursor of every page up to the current one, so "Previous" still works after a reload.
 const cursors = (query) => query.after?.split('~') ?? [];
 
-/** The query string for the page of a list that the address names. */
+/** The query string that fetches the page specified in the address. */
 export function pageQuery(query, parameters) {
   const cursor = cursors(query).at(-1);
   return new URLSearchParams({ ...parameters, ...(cursor && { cursor }) });

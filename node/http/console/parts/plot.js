@@ -1,10 +1,10 @@
-// Small plots. Each stands beside its figures as text, so screen readers skip it.
+// Small charts. Each one accompanies its value as text, so it is hidden from screen readers.
 
 import { h, svg } from './dom.js';
 import { clock, duration, number } from './format.js';
 
 const COLUMNS = 30;
-/** The seconds of a column. A node that has counted for a short time only gets a closer look. */
+/** The possible column widths, in seconds. A node with a short history uses a finer resolution. */
 const STEPS = [10, 30, 60, 120];
 const HEIGHT = 40;
 
@@ -24,7 +24,7 @@ export const bar = (share) =>
     svg('rect', { width: (share > 0 ? Math.max(1.5, Math.min(1, share) * 100) : 0).toFixed(1), height: 1 }),
   );
 
-/** The points of `/admin/v1/activity`, in a group for each column. The last group has the present moment. */
+/** Groups the points from `/admin/v1/activity` by column. The last group includes the current time. */
 function grouped({ points, now, since }) {
   const end = Date.parse(now);
   const seconds = STEPS.find((step) => end - Date.parse(since) <= step * (COLUMNS - 1) * 1000) ?? STEPS.at(-1);
@@ -36,7 +36,7 @@ function grouped({ points, now, since }) {
   return { groups, seconds };
 }
 
-/** The past of a figure, up to an hour. `valueOf` gets the points of a column; `per` describes its value. */
+/** A chart of up to one hour. `valueOf` computes a column's value from its points, and `per` describes the value. */
 function columns(activity, valueOf, per) {
   const { groups, seconds } = grouped(activity);
   const values = groups.map(({ points }) => (points.length > 0 ? valueOf(points) : null));
@@ -65,7 +65,7 @@ function columns(activity, valueOf, per) {
   );
 }
 
-/** How many of `name` there were in the time of each column. */
+/** Charts the sum of the counter `name` in each column. */
 export const counts = (activity, name) =>
   columns(
     activity,

@@ -1,14 +1,14 @@
-// Finds the characters that a reader cannot see. They could turn the direction of a line, or make two user ids look
-// the same. So the page shows them as escapes: `evil<U+202E>gnp.exe`.
+// Finds invisible characters, which could reverse the direction of a line or make two user IDs look the same. The page
+// shows them as escape sequences: `evil<U+202E>gnp.exe`.
 //
-// The command line has the same rule in `visible.rs`. `node/tests/visible.json` has the cases for both.
+// The CLI implements the same rule in `visible.rs`. Both use the test cases in `node/tests/visible.json`.
 
 const { raw } = String;
 
 /** The last two are the empty Braille pattern, and the object replacement character. */
 const INVISIBLE = raw`[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffc]`;
 const PICTURE = raw`\p{Extended_Pictographic}`;
-/** Arabic and its neighbours, and the scripts of South Asia, are spelled with joiners. */
+/** Arabic, its neighboring scripts, and South Asian scripts use joiners in normal spelling. */
 const JOINING = raw`(?=[\u0620-\u0dff])`;
 const tags = (letters) => String.fromCodePoint(...[...letters].map((letter) => 0xe0000 + letter.codePointAt(0)));
 
@@ -33,8 +33,8 @@ const IN_TEXT = hiddenExcept('[ \\n]');
 const IN_VALUE = hiddenExcept('(?<!^) (?!$)');
 
 /**
- * Splits a text: the parts at odd places are escapes. With `isWhole`, the text is a whole value, such as a user id.
- * Then a line break gets an escape too, and so does a space at its beginning or its end.
+ * Splits a string into parts, with escape sequences at the odd indexes. `isWhole` means that the string is a complete
+ * value, such as a user ID, in which case line breaks and leading or trailing spaces are also escaped.
  */
 export function escaped(text, isWhole = false) {
   if (!isWhole && /^[ -~]*$/.test(text)) return [text];

@@ -1,6 +1,6 @@
-// Requests to the node that has served the page. The cookie of the console stands for the API key.
+// Requests to the node that served the page. They are authenticated by the console's cookie instead of an API key.
 
-/** An error that the node has answered (`status`), or the loss of the node (`status` 0). */
+/** An error response from the node, or a connection failure (`status` 0). */
 export class Failure extends Error {
   constructor(status, code, detail) {
     super(detail);
@@ -8,7 +8,7 @@ export class Failure extends Error {
   }
 }
 
-/** Whether a request failed because the node does not answer, or does not reach a majority of the nodes. */
+/** Whether a request failed because the node isn't responding or can't reach a quorum. */
 export const isOutage = (failure) => failure.status === 0 || failure.code === 'node_stale';
 
 /** `signedout`: the console's session has ended. `changed`: the console has changed something. */
@@ -16,13 +16,13 @@ export const events = new EventTarget();
 const tell = (name) => events.dispatchEvent(new Event(name));
 
 const PATIENCE_MS = 5000;
-/** A receipt is silent while it waits for a lease. The policy allows one of 60 seconds. */
+/** A receipt's stream is idle while it waits for a lease to expire, which the policy allows to take 60 seconds. */
 const LEASE_PATIENCE_MS = 70000;
-/** For a request that visits all sessions. */
+/** Options for a request that scans all sessions. */
 export const SCAN = { patience: 30000 };
 const ENDED = ['api_key_missing', 'api_key_invalid'];
 
-/** Aborts a request when the node has been silent for so long. */
+/** Aborts a request if the node sends nothing for `ms` milliseconds. */
 function impatience(ms) {
   const controller = new AbortController();
   let timer;
@@ -35,7 +35,7 @@ function impatience(ms) {
   return { signal: controller.signal, heard, stop };
 }
 
-/** Reads an event stream. Hands the data of each event `progress` to `each`, and returns the last event. */
+/** Reads an event stream. Passes the data of each `progress` event to `each`, and returns the final event. */
 async function lastEvent(stream, each, heard) {
   const reader = stream.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
@@ -48,7 +48,7 @@ async function lastEvent(stream, each, heard) {
     for (const event of events) {
       const [, name, data] = /^event: (.*)\ndata: (.*)$/.exec(event);
       if (name !== 'progress') return { name, data: JSON.parse(data) };
-      // An error in the page must not look like a lost node.
+      // Run the callback separately, so that an exception in it isn't mistaken for a connection failure.
       queueMicrotask(() => each(JSON.parse(data)));
     }
   }
@@ -56,17 +56,17 @@ async function lastEvent(stream, each, heard) {
 
 const isStream = (response) => response.headers.get('Content-Type')?.startsWith('text/event-stream');
 
-/** The requests that have no answer yet. */
+/** The requests that are in flight. */
 const pending = new Set();
-/** While the reader signs out: a promise that says whether that has worked. */
+/** During sign-out, a promise that resolves to whether the sign-out succeeded. */
 let closing = null;
 
-/** A browser resolves `.` and `..` in a path, even if they are percent-encoded. That would ask another route. */
+/** Browsers resolve `.` and `..` in a path even if they are percent-encoded, which would request a different route. */
 const hasDotSegment = (path) => /^[^?]*\/\.\.?([/?]|$)/.test(path);
 
 async function request(method, path, options) {
   if (hasDotSegment(path)) throw new Failure(404, 'not_found', 'This link contains an invalid ID.');
-  // After the sign-out, the node would refuse this request, and write that into the audit log. No page waits for it.
+  // After sign-out, the node would reject this request and record it in the audit log. Nothing needs its result.
   if (closing && (await closing)) return new Promise(() => {});
   const sent = send(method, path, options);
   pending.add(sent);
@@ -96,7 +96,7 @@ async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, 
   return { response, text, event };
 }
 
-/** What an answer holds. An HTML page is never from the node: its API sends none. */
+/** Parses a response body. The API never returns HTML, so an HTML page must have come from a proxy. */
 function content({ response, text }) {
   const type = response.headers.get('Content-Type') ?? '';
   if (type.includes('html')) throw new Failure(0, 'lost', `A proxy returned ${response.status} instead of the node.`);
@@ -118,7 +118,7 @@ function read(answer) {
 /** Reads from the node. */
 export const get = async (path, options) => read(await request('GET', path, options));
 
-/** The state of the node, which it tells with the status 503 too. */
+/** The node's readiness, which is also included in a 503 response. */
 export async function readiness() {
   const answer = await request('GET', '/readyz?verbose');
   const value = content(answer);
@@ -127,21 +127,21 @@ export async function readiness() {
   throw new Failure(status, 'unknown', value.detail ?? `The node returned status ${status}.`);
 }
 
-/** The findings of a node that is cut off, and so refuses the cookie. There are none if it works again, or is silent. */
+/** The findings of a partitioned node, which rejects the cookie. Empty if the node has recovered or is unreachable. */
 export const findingsOfOutage = () =>
   request('GET', '/verdict')
     .then((answer) => content(answer).findings?.filter(({ level }) => level !== 'ok') ?? [])
     .catch(() => []);
 
-/** Asks something that changes nothing. The parameters are in the body, because they may be secret. */
+/** Sends a read-only request. The parameters go in the body because they may be secret. */
 export const ask = async (path, body, { method = 'POST', patience } = {}) =>
   read(await request(method, path, { body, patience }));
 
 const UNKNOWN = 'The request timed out and may or may not have been applied. Check this page before you retry.';
 
 /**
- * Changes something. After an unknown outcome, it asks again under the same `Idempotency-Key`, so the node does it
- * once. A revocation that waits for all nodes and verifiers reports its progress to `each`.
+ * Sends a write. If the outcome is unknown, it retries with the same `Idempotency-Key`, so the write is applied only
+ * once. A confirmed revocation reports its progress to `each`.
  */
 export async function change(method, path, body, headers = {}, each = undefined) {
   const all = { 'Idempotency-Key': crypto.randomUUID(), ...(each && { Accept: 'text/event-stream' }), ...headers };
@@ -164,14 +164,14 @@ const SESSION = '/console/session';
 export const openSession = async (key) =>
   read(await request('POST', SESSION, { headers: { Authorization: `Bearer ${key}` } }));
 
-/** The name and the scopes of the API key that the cookie stands for. */
+/** The name and scopes of the API key that was used to sign in. */
 export const showSession = () => get(SESSION);
 
-/** Ends the session of the console. Fails if the session may still be valid. */
+/** Revokes the console session. Fails if the session may still be valid. */
 export async function closeSession() {
   const closed = Promise.allSettled(pending).then(async () => {
     const answer = await send('DELETE', SESSION);
-    // With 401, the session had ended before.
+    // A 401 response means that the session had already ended.
     if (answer.response.status !== 401) read(answer);
   });
   closing = closed.then(

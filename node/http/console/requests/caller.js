@@ -1,10 +1,10 @@
-// Who has signed in. Scripts cannot see the cookie, so the browser remembers what the node said about it. All tabs
-// share this memory, and a reload finds it while the node cannot answer.
+// Tracks who is signed in. Scripts can't read the cookie, so the node's description of the caller is cached in local
+// storage. All tabs share the cache, and it survives a reload while the node is unavailable.
 
 import { isOutage, showSession } from './api.js';
 
 const CALLER = 'curfew-console-caller';
-/** When the reader last used the console, in any of its tabs. */
+/** When the operator last used the console, in any tab. */
 const USED = 'curfew-console-used-at';
 
 /** The name and the scopes of the API key; `null` before the sign-in. */
@@ -15,7 +15,7 @@ export const can = (...scopes) => scopes.every((scope) => caller?.scopes.include
 export const noteUse = () => localStorage.setItem(USED, Date.now());
 export const unusedForMs = () => Date.now() - Number(localStorage.getItem(USED) ?? Date.now());
 
-/** Finds out who has signed in. Throws if the node refuses the cookie. */
+/** Determines who is signed in. Throws if the node rejects the cookie. */
 export async function identify() {
   caller =
     localStorage.getItem(USED) &&

@@ -1,21 +1,21 @@
-// Asks every second what the cluster has revoked. So the views show at once what has ended.
+// Polls for revocations every second, so that the views reflect them promptly.
 
 import { Failure, get } from './api.js';
 import { repeat } from './repeat.js';
 
-/** Has an event `revocations` when there are new ones. */
+/** Emits `revocations` when new revocations arrive. */
 export const feed = new EventTarget();
 
-/** The newest revocations, the newest first. */
+/** The most recent revocations, newest first. */
 export const heard = [];
 
 const EVERY_MS = 1000;
 const HEARD_MAX = 200;
 const FOUND_MAX = 10000;
-/** At first, the page shows the revocations of so many log entries. */
+/** The first request goes back this many log entries. */
 const EARLIER_ENTRIES = 1000;
 
-/** Begins to follow the revocations. Returns the same as `repeat`. */
+/** Starts polling. Returns the same handle as `repeat`. */
 export function follow() {
   heard.length = 0;
   let after = null;
@@ -23,13 +23,13 @@ export function follow() {
     try {
       after = await next(after);
     } catch (failure) {
-      // The header says by itself that the node is lost, or that the session has ended.
+      // Connection failures and ended console sessions are reported elsewhere.
       if (!(failure instanceof Failure)) throw failure;
     }
   });
 }
 
-/** Fetches the revocations after a position, and returns the position that they reach to. */
+/** Fetches the revocations after a position, and returns the position to continue from. */
 async function next(after) {
   const from = after ?? (await earlier());
   const found = [];

@@ -1,19 +1,19 @@
-// Asks the node every second how it and its cluster are. The header, the overview and the view of the cluster all
-// show this one answer, so they cannot contradict each other.
+// Polls the health of the node and its cluster every second. The header, the overview, and the Cluster page share this
+// result, so they can't contradict each other.
 
 import { findingsOfOutage, get, isOutage, readiness } from './api.js';
 import { repeat } from './repeat.js';
 
 const EVERY_MS = 1000;
-/** While a member is silent, but the leader has yet to give it up. So the page marks a dead node within 2 s. */
+/** The interval while a member is silent but not yet considered down, so that a dead node is marked within 2 s. */
 const IN_DOUBT_MS = 250;
-/** The browser remembers the ids and the addresses of the nodes, for a reload while this node is cut off. */
+/** Caches the IDs and addresses of the nodes, in case the page is reloaded while this node is partitioned. */
 const NODES = 'curfew-console-nodes';
 
 /**
- * `outage` is `lost` if the node does not answer, `cutoff` if it does not reach a majority, `refused` if it answers
- * with another `error`, else `null`. During an outage, `cluster` is the last answer before it, and `outageSince` its
- * start if that is known. `findings` are never from before an outage. The event `checked` follows each answer.
+ * `outage` is `lost` if the node isn't responding, `cutoff` if it can't reach a quorum, `refused` if it returns some
+ * other `error`, and `null` otherwise. During an outage, `cluster` is the last successful response, and `outageSince`
+ * is when the outage began, if known. `findings` never predate an outage. `checked` is emitted after each poll.
  */
 export const health = Object.assign(new EventTarget(), {
   outage: null,
@@ -28,7 +28,7 @@ export const health = Object.assign(new EventTarget(), {
 const isInDoubt = ({ reachable, fresh }) => reachable === true && typeof fresh !== 'boolean';
 const pause = () => (!health.outage && health.cluster?.members.some(isInDoubt) ? IN_DOUBT_MS : EVERY_MS);
 
-/** Begins to ask. Returns the same as `repeat`. */
+/** Starts polling. Returns the same handle as `repeat`. */
 export const watchHealth = () =>
   repeat(pause, async (isWanted) => {
     const [cluster, ready] = await Promise.allSettled([get('/admin/v1/cluster'), readiness()]);
@@ -42,7 +42,7 @@ export const watchHealth = () =>
     note(outage, ready.value, findings);
   });
 
-/** The same before the sign-in. The node then gives its findings only while it is cut off. */
+/** Polls before sign-in, when the node returns its findings only if it is partitioned. */
 export const watchReadiness = () =>
   repeat(EVERY_MS, async (isWanted) => {
     const ready = await readiness().catch(() => null);
@@ -67,7 +67,7 @@ function remember({ node_id, members }) {
   if (localStorage.getItem(NODES) !== nodes) localStorage.setItem(NODES, nodes);
 }
 
-/** Whether this page has seen the node at work. Only then does it know when an outage began. */
+/** Whether the previous poll succeeded. Otherwise, the page can't know when an outage began. */
 let hasWorked = false;
 
 function note(outage, ready, findings) {
@@ -77,7 +77,7 @@ function note(outage, ready, findings) {
   health.dispatchEvent(new Event('checked'));
 }
 
-/** Waits for the first answer, or for the news that there is none. */
+/** Waits until the first poll has succeeded or failed. */
 export async function firstCheck() {
   if (health.cluster || health.outage) return;
   await new Promise((resolve) => health.addEventListener('checked', resolve, { once: true }));

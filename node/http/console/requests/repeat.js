@@ -1,11 +1,11 @@
 // Repeats a task while the page needs it.
 
-/** A tab that the reader does not see asks so many times less often. */
+/** Hidden tabs poll less often by this factor. */
 const HIDDEN_FACTOR = 5;
 
 /**
- * Runs `task` now, and again `ms` after each run. The task gets a function that says whether it is still wanted.
- * `ms` may be a function. Returns `now`, which runs it at once, and `stop`.
+ * Runs `task` now, and again `ms` after each run. The task receives a function that returns whether its result is still
+ * needed. `ms` may be a function. Returns `now`, which runs the task immediately, and `stop`.
  */
 export function repeat(ms, task) {
   let timer;

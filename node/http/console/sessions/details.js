@@ -1,4 +1,4 @@
-// All about one session: `#/session/<session id>`.
+// The details page for one session: `#/session/<session id>`.
 
 import { href } from '../frame/address.js';
 import { get } from '../requests/api.js';
@@ -24,7 +24,7 @@ export const session = {
   draw({ device, whole, explained, kept }) {
     const { session_id: id, user_id: user, status } = whole;
     const may = can('sessions:revoke');
-    // The search has left here what the node said about the token or the JWT. That may differ from the session.
+    // The search stores the node's explanation of the token or JWT here. Its status may differ from the session's.
     const credential = history.state?.credential;
     return [
       heading(

@@ -1,4 +1,4 @@
-// A session as its user would name it: "MacBook Air, Chrome, 203.0.113.69, 3 minutes ago".
+// Describes a session the way its user would recognize it: "MacBook Air, Chrome, 203.0.113.69, 3 minutes ago".
 
 import { href } from '../frame/address.js';
 import { h } from '../parts/dom.js';
@@ -21,7 +21,7 @@ export function deviceIcon({ name, system }) {
   return h('span', { class: 'avatar' }, icon(isPhone ? 'phone' : isLaptop ? 'laptop' : 'device'));
 }
 
-/** Browser, address and place, as far as the application has noted them. */
+/** The browser, IP address, and location, if the application recorded them. */
 export function deviceFacts(device, { hasLink = false } = {}) {
   const { browser, system, name, ip_address: ip, place } = device;
   const program = browser !== deviceName(device) && browser;
@@ -33,7 +33,7 @@ export function deviceFacts(device, { hasLink = false } = {}) {
   ];
 }
 
-/** A line of a list: an icon, a title, what else there is to say, and something at the end. */
+/** A list row: an icon, a title, details, and trailing actions. */
 export const line = (picture, title, about, ...last) =>
   h(
     'div',
@@ -43,15 +43,15 @@ export const line = (picture, title, about, ...last) =>
     last.some(Boolean) && h('div', { class: 'actions' }, last),
   );
 
-/** Who has ended a session. The node names a session if that is a newer login, or the user's other device. */
+/** Who revoked a session. The node reports a session ID if it was a newer login or another of the user's devices. */
 export function endedBy({ by, reason }) {
   if (!by.startsWith('ses_')) return named(by);
   return reason === 'session limit' ? 'a newer login' : 'the user';
 }
 
-/** A moment in UTC, and how long ago it was. */
+/** A timestamp in UTC, followed by the relative time. */
 export const moment = (at, relative = ago) => [utc(at), ' ', quiet('(', relative(at), ')')];
 
-/** The members of a JSON object, as pairs for `facts`. */
+/** The fields of a JSON object, as pairs for `facts`. */
 export const members = (object) =>
   Object.entries(object).map(([name, value]) => [code(name), named(plain(value))]);

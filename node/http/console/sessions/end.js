@@ -1,4 +1,4 @@
-// The dialogs that end sessions: first the count, then the confirmation, then the receipt.
+// The dialogs that revoke sessions. They show a count, ask for confirmation, and then display the receipt.
 
 import { goToDialog } from '../frame/address.js';
 import { Failure, ask, change } from '../requests/api.js';
@@ -14,7 +14,7 @@ import { storedSessions } from './stored.js';
 
 const PATH = '/v1/sessions/revoke';
 
-/** Ends one `session`; or those of a `user`, perhaps `except` one; or those that started `before` a moment. */
+/** Revokes one `session`, the sessions of a `user` (optionally `except` one), or those created `before` a time. */
 export async function end(parameters) {
   const { session, user, except, before } = parameters;
   const selected = session
@@ -42,7 +42,7 @@ export async function end(parameters) {
         ],
     '?',
   ];
-  // While sessions are read again, the revocation also counts for those that are found later.
+  // During a reindex, the revocation also applies to sessions that are identified later.
   if (total === 0 && !unseen?.some((report) => report.reading_again)) {
     const doubt = unseen && [
       h('p', {}, 'No sessions were found for this user, but Curfew may not have identified all of them.'),
@@ -94,7 +94,7 @@ const effect = (scope) =>
     all: 'These users must log in again. Earlier console sessions are also revoked, which may include yours.',
   })[scope];
 
-/** Draws the receipt while it arrives. Returns all that the last one needs. */
+/** Revokes the sessions and draws the receipt as reports arrive. Returns the data for the final receipt. */
 async function revoke(selected, subject, reason, draw) {
   const about = { ...subject, reason, by: caller.key_name, at: new Date().toISOString() };
   let nodes = [];
@@ -103,14 +103,14 @@ async function revoke(selected, subject, reason, draw) {
     draw(receipt({ ...about, ...report, isRunning: true }));
   };
   const ended = await change('POST', PATH, { ...selected, reason, confirm: 'everywhere' }, {}, progress)
-    // A node waits for a limited number of confirmations. The sessions must end all the same.
+    // A node limits how many confirmations it waits for at once. If it is at that limit, revoke without confirming.
     .catch((failure) =>
       failure.code === 'overloaded' ? change('POST', PATH, { ...selected, reason }) : Promise.reject(failure),
     );
   return { ...about, nodes, ...ended, isKept: Boolean(ended.receipt) };
 }
 
-/** Asks for the moment before which the sessions of a `user`, or of all users, shall end. */
+/** Asks for a time, and then offers to revoke the older sessions of `user` or of all users. */
 export function endOlder({ user }) {
   const setNow = () => {
     const now = new Date();
@@ -130,7 +130,7 @@ export function endOlder({ user }) {
     button: 'Count sessions',
     async act(form) {
       const before = new Date(form.get('before')).toISOString();
-      // The node refuses a moment in the future. The reader can still correct it in this dialog.
+      // The node rejects a time in the future. Checking now lets the operator correct it in this dialog.
       await ask(PATH, { user_id: user, issued_before: before, dry_run: true }).catch((failure) =>
         Promise.reject(Object.assign(failure, failure.status === 400 && { field: 'before' })),
       );

@@ -1,4 +1,4 @@
-// What happens now: the last hour, how long refusals take, and each revocation.
+// The Live page: activity in the last hour, revocation latency, and a list of recent revocations.
 
 import { href } from '../frame/address.js';
 import { get } from '../requests/api.js';
@@ -12,7 +12,7 @@ import { bar, counts } from '../parts/plot.js';
 
 const SHOWN_MAX = 50;
 
-// The name on the page, and the histogram in /metrics. Both count from the leader's time stamp.
+// Each label with its histogram in /metrics. Both latencies are measured from the leader's timestamp.
 const LATENCIES = [
   ['Until applied on this node', 'curfew_revocation_applied_seconds'],
   ['Until acknowledged by a verifier on this node', 'curfew_revocation_acknowledged_seconds'],
@@ -73,7 +73,7 @@ function what({ scope, session_id: session, user_id: user = null, except_session
 function buckets(text, name) {
   const found = [...text.matchAll(new RegExp(`^${name}_bucket\\{le="([^"]+)"\\} (\\d+)$`, 'gm'))];
   const upTo = found.map(([, bound, count]) => [bound === '+Inf' ? Infinity : Number(bound), Number(count)]);
-  // The node measures whole milliseconds, so the buckets below that are one.
+  // The node measures whole milliseconds, so the smaller buckets are merged.
   const whole = upTo.filter(([bound]) => bound >= 0.001);
   return whole.map(([bound, count], at) => [bound, count - (at ? whole[at - 1][1] : 0)]);
 }
@@ -83,7 +83,7 @@ function within(seconds) {
   return `≤ ${seconds < 1 ? `${Number((seconds * 1000).toFixed(1))} ms` : elapsed(seconds * 1e6)}`;
 }
 
-/** How long the refusal took, as a distribution. */
+/** Shows the distribution of a latency. */
 function latency(title, samples) {
   const total = samples.reduce((sum, [, count]) => sum + count, 0);
   if (total === 0) return tile(title, '–', h('p', { class: 'quiet' }, 'No data yet.'));

@@ -1,5 +1,5 @@
-// The receipt of a revocation: who refuses the sessions, and after how long. The dialog draws it again with each
-// report of a node. The cluster keeps it, so `#/receipt/<position>` shows it later on any node.
+// The receipt for a revocation, which shows which nodes and verifiers reject the sessions and how long that took. The
+// dialog redraws it as each node reports. The cluster stores it, so `#/receipt/<position>` works later on any node.
 
 import { href } from '../frame/address.js';
 import { get } from '../requests/api.js';
@@ -10,7 +10,7 @@ import { sign } from '../parts/icons.js';
 import { copies, dotted, empty, heading, named, sessionCount, userLink } from '../parts/parts.js';
 import { bar } from '../parts/plot.js';
 
-/** Why the revocation waited for something else than a silent node, by `why` in `waited_for`. */
+/** Reasons for a wait other than an unresponsive node, keyed by `why` in `waited_for`. */
 const WAITED = {
   not_acknowledged: 'did not acknowledge',
   gone: 'had disconnected',
@@ -50,7 +50,7 @@ export async function receiptDialog({ position }) {
   return { title: 'Receipt', content: kept ? receipt(kept) : unknown() };
 }
 
-/** `ended` has the members of a kept receipt. With `isRunning`, it has no `confirmed` yet. */
+/** `ended` has the fields of a stored receipt. While `isRunning` is set, `confirmed` is missing. */
 export function receipt(ended) {
   const { nodes, confirmed, isRunning, isKept, position } = ended;
   const { level, words, took, detail } = summary(ended);
@@ -104,7 +104,7 @@ export function receiptLink(kept) {
   return h('a', { href: href('receipt', kept.position) }, `${words} after ${elapsed(took)}`);
 }
 
-/** What has ended: "ann on MacBook Air · Chrome · 203.0.113.69". */
+/** What was revoked: "ann on MacBook Air · Chrome · 203.0.113.69". */
 function subject({ scope, user_id: user, device, revoked }) {
   if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
   const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
@@ -122,7 +122,7 @@ export function byApplication({ revoked, applications }) {
 
 const verifierCount = ({ verifiers: of }) => (of ? of.acked + of.waiting + of.lease_expired + of.unbounded : 0);
 
-/** The heading, its figure in microseconds, and one more sentence. */
+/** The heading, the latency in microseconds, and a sentence of detail. */
 function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   if (!confirmed && !isRunning) {
     return {
@@ -151,12 +151,12 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   if (confirmed.waited_for.length === 0 || done.length === 0) {
     return { level: 'good', words: 'Rejected everywhere', took, detail: `${who} confirmed it.` };
   }
-  // The wait for a silent node must not hide how soon the others refused.
+  // The wait for an unresponsive node must not hide how quickly the others rejected the session.
   const detail = `Rejected everywhere after ${elapsed(took)}, once no other node or verifier could accept it.`;
   return { level: 'good', words: `Rejected on ${who}`, took: quick, detail };
 }
 
-/** One node: what it said, and a bar for how long that took. */
+/** One node's report, with a bar that shows how long it took. */
 function report(node, longest, isRunning) {
   const { node_id: id, applied, verifiers } = node;
   const [total, took] = [verifierCount(node), node.refused_after_us ?? node.applied_after_us];

@@ -1,4 +1,4 @@
-// The devices of a user, the sessions from an address, and the page that leads to both.
+// The Sessions page, and the lists of sessions for one user or one IP address.
 
 import { href, withQuery } from '../frame/address.js';
 import { SCAN, get } from '../requests/api.js';
@@ -28,7 +28,7 @@ import { unseenUsers } from './stored.js';
 
 const PAGE = 50;
 const USERS_MAX = 100;
-/** A search visits all sessions, so an open page repeats it seldom. */
+/** A search scans all sessions, so an open page rarely repeats it. */
 const SCAN_EVERY_MS = 5 * 60 * 1000;
 
 const statusOf = (query) => (query.status === 'ended' ? 'ended' : 'active');
@@ -38,7 +38,7 @@ const list = (filter, query) =>
     filter.ip_address && SCAN,
   );
 
-/** `#/sessions/<user id>` shows a user, `#/sessions?q=<text>` the users whose id contains a text. */
+/** `#/sessions/<user id>` shows one user. `#/sessions?q=<text>` lists the users whose ID contains the text. */
 export const sessions = {
   title: 'Sessions',
   everyMs: ({ query }) => (query.q ? SCAN_EVERY_MS : 5000),

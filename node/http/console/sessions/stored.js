@@ -1,4 +1,4 @@
-// What Curfew sees in the sessions that applications keep by the Redis protocol.
+// Reports how many users Curfew has identified in the sessions stored through the Redis-compatible endpoint.
 
 import { h } from '../parts/dom.js';
 import { health } from '../requests/health.js';
@@ -15,10 +15,10 @@ const report = ({ summary, warnings }) =>
     h('div', {}, h('strong', {}, named(summary)), warnings.map(warning)),
   );
 
-/** The counts of each application, with what to do; nothing if there are none. */
+/** The counts and warnings for each application. Renders nothing if there are no reports. */
 export const storedSessions = (reports) =>
   reports?.length > 0 && h('div', { class: 'card row' }, h('ul', { class: 'checks' }, reports.map(report)));
 
-/** For a search without a result: the warnings of applications whose users Curfew may not see. */
+/** For an empty search result: the warnings for applications whose users Curfew may not have identified. */
 export const unseenUsers = () =>
   storedSessions(health.cluster?.stored_sessions?.filter(({ warnings }) => warnings.length > 0));
