@@ -1,4 +1,4 @@
-# Tests of alerts.yaml: promtool test rules alerts-test.yaml
+# Tests for alerts.yaml. To run them: promtool test rules alerts-test.yaml
 #
 # Samples are 5 s apart. `1x3` means four samples with the value 1, and `0+2x3` means 0, 2, 4, 6.
 
@@ -26,10 +26,10 @@ tests:
       - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "7200x120"}
       - {series: 'curfew_backup_lag_seconds{job="curfew", instance="node-1"}', values: "60x120"}
       - {series: 'curfew_backup_gap{job="curfew", instance="node-1"}', values: "1x120"}
-      # The time 0 is the start of a test, so the last backup was 27 hours before.
+      # A test starts at time 0, so the last backup was 27 hours earlier.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-97200x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "0x100 1x19"}
-      # 13 days after the time 0, at which a test begins.
+      # 13 days after the start of the test.
       - {series: 'curfew_certificate_expiration_timestamp_seconds{job="curfew", instance="node-1", listener="api"}', values: "1123200x120"}
       - {series: 'curfew_ca_expiration_timestamp_seconds{job="curfew", instance="node-1"}', values: "15465600x120"}
       - {series: 'curfew_log_lines_dropped_total{job="curfew", instance="node-1"}', values: "0x100 40x19"}
@@ -54,32 +54,32 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 does not answer Prometheus."
-              description: "Run `systemctl start curfew` on its machine. If the process ends again, `journalctl -u curfew` says why."
+              summary: "node-1 is not responding to Prometheus scrapes."
+              description: "Run `systemctl start curfew` on that machine. If the process exits again, check `journalctl -u curfew` for the cause."
               runbook: docs/run/troubleshooting.md#the-node-does-not-start
       - alertname: CurfewNodeStale
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 refuses reads, because it may lack recent revocations."
-              description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on its machine. The response names what fails, and what helps."
+              summary: "node-1 is rejecting reads because it may have missed recent revocations."
+              description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on that machine to see which checks are failing and how to fix them."
               runbook: docs/run/troubleshooting.md#the-node-does-not-become-ready
       - alertname: CurfewNoLeader
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew}
             exp_annotations:
-              summary: "The cluster curfew has no leader and refuses writes."
-              description: "Run `curfew cluster status` on a machine whose node runs, and start the nodes that are not reachable. A majority must run."
+              summary: "Cluster curfew has no leader and is rejecting writes."
+              description: "Run `curfew cluster status` on a machine with a running node, and start the unreachable nodes. A majority of the voters must be running."
               runbook: docs/run/troubleshooting.md#requests-fail
       - alertname: CurfewNoSpareNode
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew}
             exp_annotations:
-              summary: "If one more node of curfew fails, nobody can log in."
-              description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
+              summary: "Cluster curfew will lose quorum and stop accepting logins if one more node fails."
+              description: "Run `curfew cluster status` to see which node is not responding and how to fix it."
               runbook: docs/run/cluster.md#how-many-machines-may-fail
       - alertname: CurfewLeaderUnstable
         eval_time: 10m
@@ -87,155 +87,155 @@ tests:
           - exp_labels: {severity: warning, job: curfew}
             exp_annotations:
               summary: "The leader of curfew has changed more than 3 times in 10 minutes."
-              description: "Run `journalctl -u curfew` on each machine. The log says why a leader gave up: look for a bad network or a slow disk."
+              description: "Run `journalctl -u curfew` on each machine to see why the leader stepped down. Look for network problems or a slow disk."
               runbook: docs/run/cluster.md#leadership
       - alertname: CurfewMemberBehind
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, peer: "3"}
             exp_annotations:
-              summary: "Node 3 lacks 20k log entries."
-              description: "Run `curfew cluster status` to see whether it catches up. If not, look at its disk and its network."
+              summary: "Node 3 is 20k log entries behind the leader."
+              description: "Run `curfew cluster status` to see whether the node is catching up. If it is not, check its disk and network."
               runbook: docs/run/cluster.md#snapshots
       - alertname: CurfewClockWrong
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "The clock of node-1 disagrees with the time of the cluster."
-              description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
+              summary: "The clock on node-1 differs from cluster time."
+              description: "Run `timedatectl` on that machine and correct the clock. For other fixes, run `curl 'http://127.0.0.1:7401/readyz?verbose'`."
               runbook: docs/run/troubleshooting.md#the-clock-is-wrong
           - exp_labels: {severity: warning, job: curfew, instance: node-2}
             exp_annotations:
-              summary: "The clock of node-2 disagrees with the time of the cluster."
-              description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
+              summary: "The clock on node-2 differs from cluster time."
+              description: "Run `timedatectl` on that machine and correct the clock. For other fixes, run `curl 'http://127.0.0.1:7401/readyz?verbose'`."
               runbook: docs/run/troubleshooting.md#the-clock-is-wrong
       - alertname: CurfewDiskFilling
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "At its present pace, the disk of node-1 is full in 2h 0m 0s."
-              description: "Run `du` on its machine to find what grows on the file system of the data directory. Free some space, or enlarge the disk."
+              summary: "At the current rate, the disk on node-1 will be full in 2h 0m 0s."
+              description: "Run `du` on that machine to find what is growing on the file system that contains the data directory. Free up space or enlarge the disk."
               runbook: docs/run/troubleshooting.md#the-disk-is-filling
       - alertname: CurfewDiskAlmostFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 has only 100MiB of free disk space, and will soon refuse writes."
-              description: "Run `df -h` on its machine, and free some space on the file system of the data directory."
+              summary: "node-1 has only 100MiB of free disk space and will soon reject writes."
+              description: "Run `df -h` on that machine, and free up space on the file system that contains the data directory."
               runbook: docs/run/troubleshooting.md#the-disk-is-full
       - alertname: CurfewBackupMissing
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew}
             exp_annotations:
-              summary: "No node of curfew has made a backup for 25 hours."
-              description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
+              summary: "No node in curfew has created a backup in the last 25 hours."
+              description: "Run `curfew backup --out FILE` now. If backups are scheduled, check `journalctl -u curfew` to see why they failed."
               runbook: docs/run/backup.md#watch-it
       - alertname: CurfewBackupLags
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 has not stored the logouts with its backups for more than 30 seconds."
-              description: "After a restore, later logouts would be undone. `curfew doctor` says why the node cannot write to its backup directory or bucket."
+              summary: "node-1 has not written the revocation log to its backup destination for more than 30 seconds."
+              description: "A restore would undo any later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
               runbook: docs/run/backup.md#watch-it
       - alertname: CurfewBackupHasGap
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "Logouts since the newest backup are missing where node-1 stores it."
-              description: "A restore could not keep the sessions. The node makes a new backup by itself; `journalctl -u curfew` says why that fails."
+              summary: "The revocation log at the backup destination of node-1 has a gap after the latest backup."
+              description: "A restore would not be able to keep sessions active. The node creates a new backup automatically; if that fails, check `journalctl -u curfew`."
               runbook: docs/run/backup.md#watch-it
       - alertname: CurfewConnectionsFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, listener: api, reason: full}
             exp_annotations:
-              summary: "The listener api of node-1 closes idle connections to make room for new ones."
-              description: "Let clients close connections that they do not use, or raise the limit of open files with `systemctl edit curfew`."
+              summary: "The api listener on node-1 is closing idle connections to make room for new ones."
+              description: "Configure clients to close unused connections, or raise the open file limit with `systemctl edit curfew`."
               runbook: docs/reference/policy.md#requests
       - alertname: CurfewCertificateExpires
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, listener: api}
             exp_annotations:
-              summary: "The certificate of the listener api of node-1 expires in less than 14 days."
-              description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
+              summary: "The certificate for the api listener on node-1 expires in less than 14 days."
+              description: "Replace the certificate files, which the node reloads automatically, and verify them with `curfew config check`. If you use node.tls, check the log to see why renewal is failing."
               runbook: docs/run/node.md#tls
       - alertname: CurfewCaExpires
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "The CA of node-1 expires in less than 180 days."
-              description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
+              summary: "The CA certificate used by node-1 expires in less than 180 days."
+              description: "Replace the CA, starting with `curfew ca add`. Every client needs the new CA file."
               runbook: docs/run/secrets.md#the-ca
       - alertname: CurfewLogLinesDropped
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 drops log lines, because the program that reads its standard error is too slow."
-              description: "Look at the program that reads the log, for example with `systemctl status systemd-journald`."
+              summary: "node-1 is dropping log lines because the process that reads its standard error is too slow."
+              description: "Check the log collector, for example with `systemctl status systemd-journald`."
               runbook: docs/run/monitoring.md#logs
       - alertname: CurfewRequestsFail
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 answers 10% of its requests with a status from 500 up."
-              description: "Run `journalctl -u curfew` on its machine, and look up the error code of the failed requests."
+              summary: "node-1 is returning a 5xx status for 10% of requests."
+              description: "Run `journalctl -u curfew` on that machine, and look up the error code of the failed requests."
               runbook: docs/run/troubleshooting.md#requests-fail
       - alertname: CurfewFeedResync
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 could not continue the feed of a subscriber, which must fetch all revocations again."
-              description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the subscriber says why it was away."
+              summary: "node-1 could not resume a subscriber's feed, so the subscriber must fetch all revocations again."
+              description: "Run `curfew cluster status` to see whether a node is behind. If none is, check the subscriber's log to see why it was disconnected."
               runbook: docs/reference/policy.md#revocations-and-the-feed
       - alertname: CurfewRevocationNotAcknowledged
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, path: timer}
             exp_annotations:
-              summary: "A node or verifier did not acknowledge a revocation, so the request to node-1 had to wait."
-              description: "Run `curfew cluster status` and start the nodes that are not reachable. `waited_for` in the response names the verifier."
+              summary: "A node or verifier did not acknowledge a revocation, which delayed a request to node-1."
+              description: "Run `curfew cluster status` and start any unreachable nodes. The `waited_for` field in the response identifies the verifier."
               runbook: verifier/docs/confirmation.md#the-response-to-a-confirmed-revocation
       - alertname: CurfewSigningKeyOld
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew}
             exp_annotations:
-              summary: "The signing key of curfew was not rotated in time."
-              description: "Run `curfew keys rotate`. If it fails, it says why."
+              summary: "The signing key of curfew is overdue for rotation."
+              description: "Run `curfew keys rotate`. If the command fails, its output explains why."
               runbook: docs/run/secrets.md#signing-keys
       - alertname: CurfewWithdrawnKeyUsed
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, reason: withdrawn_key}
             exp_annotations:
-              summary: "A client still sends JWTs of a withdrawn signing key to node-1."
-              description: "Find the client: it may be an attacker. `curfew keys list` shows when the key was withdrawn."
+              summary: "A client is still sending node-1 JWTs that were signed with a withdrawn key."
+              description: "Identify the client, because it may be an attacker. Run `curfew keys list` to see when the key was withdrawn."
               runbook: docs/run/secrets.md#a-signing-key-has-leaked
       - alertname: CurfewSessionsAlmostFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew}
             exp_annotations:
-              summary: "curfew has less than a tenth of sessions_max left for logins."
-              description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
+              summary: "Cluster curfew has less than 10% of sessions_max available for new logins."
+              description: "Raise the limit with `curfew policy set sessions_max=N`, or revoke sessions."
               runbook: docs/reference/policy.md#sessions
       - alertname: CurfewUsersNotSeen
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, application: shop}
             exp_annotations:
-              summary: "Curfew sees no user in the sessions of shop, so a revocation by user misses them."
+              summary: "Curfew cannot find a user ID in any session of shop, so revoking by user will miss these sessions."
               description: "Run `curfew applications fields shop`."
               runbook: docs/use/applications.md#fields
       - alertname: CurfewProviderFailing
@@ -243,48 +243,48 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, provider: keycloak}
             exp_annotations:
-              summary: "The provider keycloak has an error, so its logouts may end no session."
-              description: "Run `curfew providers list`. Correct the last error, then log out once at the provider."
+              summary: "Identity provider keycloak is failing, so its logouts may not revoke sessions."
+              description: "Run `curfew providers list` and fix the last error, and then log out once at the provider."
               runbook: docs/use/providers.md#receive-logouts
       - alertname: CurfewProviderLogoutFailed
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, provider: keycloak}
             exp_annotations:
-              summary: "A node could not apply a logout or signal of the provider keycloak, so a session may still be active."
-              description: "Run `journalctl -u curfew` on each machine for the cause and the login; one with `is_verified=false` may be forged. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+              summary: "A node could not apply a logout or signal from identity provider keycloak, so a session may still be active."
+              description: "Run `journalctl -u curfew` on each machine to find the cause and the affected login. An entry with `is_verified=false` may be forged. Most providers never retry, so revoke the sessions with `curfew session revoke --user USER`."
               runbook: docs/use/providers.md#receive-logouts
       - alertname: CurfewWebhookBehind
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, webhook: crm}
             exp_annotations:
-              summary: "A message has waited more than 15 minutes for the webhook crm."
-              description: "Run `curfew webhooks list` for the last error, and repair the receiver. Messages wait for four days."
+              summary: "A message for webhook crm has been queued for more than 15 minutes."
+              description: "Run `curfew webhooks list` to see the last error, and fix the receiver. Messages are retained for four days."
               runbook: docs/use/webhooks.md#when-a-receiver-fails
       - alertname: CurfewWebhookPaused
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, webhook: crm}
             exp_annotations:
-              summary: "The webhook crm is paused, and delivers nothing."
-              description: "Run `curfew webhooks list` for the cause. Then resume, rotate or remove the webhook."
+              summary: "Webhook crm is paused and is not delivering messages."
+              description: "Run `curfew webhooks list` to see the cause, and then resume, rotate, or remove the webhook."
               runbook: docs/use/webhooks.md#when-a-receiver-fails
       - alertname: CurfewVerifierStale
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew-verifier, instance: shop}
             exp_annotations:
-              summary: "The verifier shop may lack recent revocations, and refuses JWTs unless --stale says otherwise."
-              description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on its machine. The response says whether the nodes or its API key are the cause."
+              summary: "Verifier shop may have missed recent revocations and is rejecting JWTs, unless --stale allows them."
+              description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on that machine to see whether the cause is the nodes or the verifier's API key."
               runbook: docs/use/verifiers.md#while-the-verifier-is-stale
       - alertname: CurfewVerifierResync
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew-verifier, instance: shop}
             exp_annotations:
-              summary: "The verifier shop lost its position in the feed, and fetched all revocations again."
-              description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the verifier says why it was away."
+              summary: "Verifier shop lost its position in the feed and fetched all revocations again."
+              description: "Run `curfew cluster status` to see whether a node is behind. If none is, check the verifier's log to see why it was disconnected."
               runbook: docs/reference/policy.md#revocations-and-the-feed
 
   - name: healthy processes raise no alert
@@ -296,7 +296,7 @@ tests:
       - {series: 'curfew_raft_fresh{job="curfew", instance="node-2"}', values: "1x120"}
       - {series: 'curfew_raft_role{job="curfew", instance="node-1", role="leader"}', values: "0x120"}
       - {series: 'curfew_raft_role{job="curfew", instance="node-2", role="leader"}', values: "1x120"}
-      # A cluster of one node has no spare one.
+      # A single-node cluster never has a spare node.
       - {series: 'curfew_raft_failure_tolerance{job="curfew", instance="node-1"}', values: "1x120"}
       - {series: 'curfew_raft_voters{job="curfew", instance="node-1"}', values: "3x120"}
       - {series: 'curfew_raft_failure_tolerance{job="curfew of one", instance="node-1"}', values: "0x120"}
@@ -307,7 +307,7 @@ tests:
       - {series: 'curfew_raft_clock_offset_seconds{job="curfew", instance="node-1"}', values: "-0.5x120"}
       - {series: 'curfew_store_free_bytes{job="curfew", instance="node-1"}', values: "200000000x120"}
       - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "0x120"}
-      # node-1 has made the last backup, and was restarted since.
+      # node-1 created the last backup and was then restarted.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-3600x20 -97200x99"}
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-2"}', values: "-97200x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="idle"}', values: "0+1x120"}
@@ -350,7 +350,7 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[10m])', eval_time: 10m, exp_samples: []}
 
-  - name: a leader that has outlived its followers is no leader
+  - name: a leader without followers does not count as a leader
     interval: 5s
     input_series:
       - {series: 'up{job="curfew", instance="node-1"}', values: "1x60"}

@@ -15,8 +15,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus."
-          description: "Run `systemctl start curfew` on its machine. If the process ends again, `journalctl -u curfew` says why."
+          summary: "{{ $labels.instance }} is not responding to Prometheus scrapes."
+          description: "Run `systemctl start curfew` on that machine. If the process exits again, check `journalctl -u curfew` for the cause."
           runbook: docs/run/troubleshooting.md#the-node-does-not-start
 
       - alert: CurfewNodeStale
@@ -24,8 +24,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses reads, because it may lack recent revocations."
-          description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on its machine. The response names what fails, and what helps."
+          summary: "{{ $labels.instance }} is rejecting reads because it may have missed recent revocations."
+          description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on that machine to see which checks are failing and how to fix them."
           runbook: docs/run/troubleshooting.md#the-node-does-not-become-ready
 
       # A leader that has lost its followers still has the role, but is not fresh. If all nodes are down, the expression
@@ -37,8 +37,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "The cluster {{ $labels.job }} has no leader and refuses writes."
-          description: "Run `curfew cluster status` on a machine whose node runs, and start the nodes that are not reachable. A majority must run."
+          summary: "Cluster {{ $labels.job }} has no leader and is rejecting writes."
+          description: "Run `curfew cluster status` on a machine with a running node, and start the unreachable nodes. A majority of the voters must be running."
           runbook: docs/run/troubleshooting.md#requests-fail
 
       # Only the leader knows how many voters may fail. A cluster of one voter never has a spare one.
@@ -47,8 +47,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "If one more node of {{ $labels.job }} fails, nobody can log in."
-          description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
+          summary: "Cluster {{ $labels.job }} will lose quorum and stop accepting logins if one more node fails."
+          description: "Run `curfew cluster status` to see which node is not responding and how to fix it."
           runbook: docs/run/cluster.md#how-many-machines-may-fail
 
       - alert: CurfewLeaderUnstable
@@ -57,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} has changed more than 3 times in 10 minutes."
-          description: "Run `journalctl -u curfew` on each machine. The log says why a leader gave up: look for a bad network or a slow disk."
+          description: "Run `journalctl -u curfew` on each machine to see why the leader stepped down. Look for network problems or a slow disk."
           runbook: docs/run/cluster.md#leadership
 
       - alert: CurfewMemberBehind
@@ -65,8 +65,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.peer }} lacks {{ $value | humanize }} log entries."
-          description: "Run `curfew cluster status` to see whether it catches up. If not, look at its disk and its network."
+          summary: "Node {{ $labels.peer }} is {{ $value | humanize }} log entries behind the leader."
+          description: "Run `curfew cluster status` to see whether the node is catching up. If it is not, check its disk and network."
           runbook: docs/run/cluster.md#snapshots
 
       - alert: CurfewClockWrong
@@ -74,8 +74,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} disagrees with the time of the cluster."
-          description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
+          summary: "The clock on {{ $labels.instance }} differs from cluster time."
+          description: "Run `timedatectl` on that machine and correct the clock. For other fixes, run `curl 'http://127.0.0.1:7401/readyz?verbose'`."
           runbook: docs/run/troubleshooting.md#the-clock-is-wrong
 
       # The figure is 0 unless the free space falls steadily.
@@ -84,8 +84,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "At its present pace, the disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}."
-          description: "Run `du` on its machine to find what grows on the file system of the data directory. Free some space, or enlarge the disk."
+          summary: "At the current rate, the disk on {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
+          description: "Run `du` on that machine to find what is growing on the file system that contains the data directory. Free up space or enlarge the disk."
           runbook: docs/run/troubleshooting.md#the-disk-is-filling
 
       # Twice the default of store.free_space_floor_bytes, in bytes.
@@ -94,8 +94,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space, and will soon refuse writes."
-          description: "Run `df -h` on its machine, and free some space on the file system of the data directory."
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space and will soon reject writes."
+          description: "Run `df -h` on that machine, and free up space on the file system that contains the data directory."
           runbook: docs/run/troubleshooting.md#the-disk-is-full
 
       # A node forgets the time at a restart, so this looks back over two days.
@@ -104,8 +104,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "No node of {{ $labels.job }} has made a backup for 25 hours."
-          description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
+          summary: "No node in {{ $labels.job }} has created a backup in the last 25 hours."
+          description: "Run `curfew backup --out FILE` now. If backups are scheduled, check `journalctl -u curfew` to see why they failed."
           runbook: docs/run/backup.md#watch-it
 
       - alert: CurfewBackupLags
@@ -113,8 +113,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has not stored the logouts with its backups for more than 30 seconds."
-          description: "After a restore, later logouts would be undone. `curfew doctor` says why the node cannot write to its backup directory or bucket."
+          summary: "{{ $labels.instance }} has not written the revocation log to its backup destination for more than 30 seconds."
+          description: "A restore would undo any later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
           runbook: docs/run/backup.md#watch-it
 
       - alert: CurfewBackupHasGap
@@ -122,8 +122,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Logouts since the newest backup are missing where {{ $labels.instance }} stores it."
-          description: "A restore could not keep the sessions. The node makes a new backup by itself; `journalctl -u curfew` says why that fails."
+          summary: "The revocation log at the backup destination of {{ $labels.instance }} has a gap after the latest backup."
+          description: "A restore would not be able to keep sessions active. The node creates a new backup automatically; if that fails, check `journalctl -u curfew`."
           runbook: docs/run/backup.md#watch-it
 
       - alert: CurfewConnectionsFull
@@ -131,8 +131,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "The listener {{ $labels.listener }} of {{ $labels.instance }} closes idle connections to make room for new ones."
-          description: "Let clients close connections that they do not use, or raise the limit of open files with `systemctl edit curfew`."
+          summary: "The {{ $labels.listener }} listener on {{ $labels.instance }} is closing idle connections to make room for new ones."
+          description: "Configure clients to close unused connections, or raise the open file limit with `systemctl edit curfew`."
           runbook: docs/reference/policy.md#requests
 
       # The value is 0 if the expiry of the certificate cannot be read.
@@ -141,8 +141,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of the listener {{ $labels.listener }} of {{ $labels.instance }} expires in less than 14 days."
-          description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
+          summary: "The certificate for the {{ $labels.listener }} listener on {{ $labels.instance }} expires in less than 14 days."
+          description: "Replace the certificate files, which the node reloads automatically, and verify them with `curfew config check`. If you use node.tls, check the log to see why renewal is failing."
           runbook: docs/run/node.md#tls
 
       - alert: CurfewCaExpires
@@ -150,8 +150,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The CA of {{ $labels.instance }} expires in less than 180 days."
-          description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
+          summary: "The CA certificate used by {{ $labels.instance }} expires in less than 180 days."
+          description: "Replace the CA, starting with `curfew ca add`. Every client needs the new CA file."
           runbook: docs/run/secrets.md#the-ca
 
       - alert: CurfewLogLinesDropped
@@ -159,8 +159,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} drops log lines, because the program that reads its standard error is too slow."
-          description: "Look at the program that reads the log, for example with `systemctl status systemd-journald`."
+          summary: "{{ $labels.instance }} is dropping log lines because the process that reads its standard error is too slow."
+          description: "Check the log collector, for example with `systemctl status systemd-journald`."
           runbook: docs/run/monitoring.md#logs
 
       # /readyz answers 503 on purpose.
@@ -171,8 +171,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} answers {{ $value | humanizePercentage }} of its requests with a status from 500 up."
-          description: "Run `journalctl -u curfew` on its machine, and look up the error code of the failed requests."
+          summary: "{{ $labels.instance }} is returning a 5xx status for {{ $value | humanizePercentage }} of requests."
+          description: "Run `journalctl -u curfew` on that machine, and look up the error code of the failed requests."
           runbook: docs/run/troubleshooting.md#requests-fail
 
       - alert: CurfewFeedResync
@@ -180,8 +180,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} could not continue the feed of a subscriber, which must fetch all revocations again."
-          description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the subscriber says why it was away."
+          summary: "{{ $labels.instance }} could not resume a subscriber's feed, so the subscriber must fetch all revocations again."
+          description: "Run `curfew cluster status` to see whether a node is behind. If none is, check the subscriber's log to see why it was disconnected."
           runbook: docs/reference/policy.md#revocations-and-the-feed
 
       - alert: CurfewRevocationNotAcknowledged
@@ -189,8 +189,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "A node or verifier did not acknowledge a revocation, so the request to {{ $labels.instance }} had to wait."
-          description: "Run `curfew cluster status` and start the nodes that are not reachable. `waited_for` in the response names the verifier."
+          summary: "A node or verifier did not acknowledge a revocation, which delayed a request to {{ $labels.instance }}."
+          description: "Run `curfew cluster status` and start any unreachable nodes. The `waited_for` field in the response identifies the verifier."
           runbook: verifier/docs/confirmation.md#the-response-to-a-confirmed-revocation
 
       # A day more than the default of the policy's key_rotation_seconds. Change both together.
@@ -199,8 +199,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The signing key of {{ $labels.job }} was not rotated in time."
-          description: "Run `curfew keys rotate`. If it fails, it says why."
+          summary: "The signing key of {{ $labels.job }} is overdue for rotation."
+          description: "Run `curfew keys rotate`. If the command fails, its output explains why."
           runbook: docs/run/secrets.md#signing-keys
 
       - alert: CurfewWithdrawnKeyUsed
@@ -208,8 +208,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "A client still sends JWTs of a withdrawn signing key to {{ $labels.instance }}."
-          description: "Find the client: it may be an attacker. `curfew keys list` shows when the key was withdrawn."
+          summary: "A client is still sending {{ $labels.instance }} JWTs that were signed with a withdrawn key."
+          description: "Identify the client, because it may be an attacker. Run `curfew keys list` to see when the key was withdrawn."
           runbook: docs/run/secrets.md#a-signing-key-has-leaked
 
       - alert: CurfewSessionsAlmostFull
@@ -217,8 +217,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has less than a tenth of sessions_max left for logins."
-          description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
+          summary: "Cluster {{ $labels.job }} has less than 10% of sessions_max available for new logins."
+          description: "Raise the limit with `curfew policy set sessions_max=N`, or revoke sessions."
           runbook: docs/reference/policy.md#sessions
 
       - alert: CurfewUsersNotSeen
@@ -226,7 +226,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Curfew sees no user in the sessions of {{ $labels.application }}, so a revocation by user misses them."
+          summary: "Curfew cannot find a user ID in any session of {{ $labels.application }}, so revoking by user will miss these sessions."
           description: "Run `curfew applications fields {{ $labels.application }}`."
           runbook: docs/use/applications.md#fields
 
@@ -235,8 +235,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The provider {{ $labels.provider }} has an error, so its logouts may end no session."
-          description: "Run `curfew providers list`. Correct the last error, then log out once at the provider."
+          summary: "Identity provider {{ $labels.provider }} is failing, so its logouts may not revoke sessions."
+          description: "Run `curfew providers list` and fix the last error, and then log out once at the provider."
           runbook: docs/use/providers.md#receive-logouts
 
       - alert: CurfewProviderLogoutFailed
@@ -244,8 +244,8 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "A node could not apply a logout or signal of the provider {{ $labels.provider }}, so a session may still be active."
-          description: "Run `journalctl -u curfew` on each machine for the cause and the login; one with `is_verified=false` may be forged. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+          summary: "A node could not apply a logout or signal from identity provider {{ $labels.provider }}, so a session may still be active."
+          description: "Run `journalctl -u curfew` on each machine to find the cause and the affected login. An entry with `is_verified=false` may be forged. Most providers never retry, so revoke the sessions with `curfew session revoke --user USER`."
           runbook: docs/use/providers.md#receive-logouts
 
       - alert: CurfewWebhookBehind
@@ -253,8 +253,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A message has waited more than 15 minutes for the webhook {{ $labels.webhook }}."
-          description: "Run `curfew webhooks list` for the last error, and repair the receiver. Messages wait for four days."
+          summary: "A message for webhook {{ $labels.webhook }} has been queued for more than 15 minutes."
+          description: "Run `curfew webhooks list` to see the last error, and fix the receiver. Messages are retained for four days."
           runbook: docs/use/webhooks.md#when-a-receiver-fails
 
       - alert: CurfewWebhookPaused
@@ -262,8 +262,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The webhook {{ $labels.webhook }} is paused, and delivers nothing."
-          description: "Run `curfew webhooks list` for the cause. Then resume, rotate or remove the webhook."
+          summary: "Webhook {{ $labels.webhook }} is paused and is not delivering messages."
+          description: "Run `curfew webhooks list` to see the cause, and then resume, rotate, or remove the webhook."
           runbook: docs/use/webhooks.md#when-a-receiver-fails
 
   - name: curfew-verifiers
@@ -274,8 +274,8 @@ groups:
         for: 5s
         labels: {severity: critical}
         annotations:
-          summary: "The verifier {{ $labels.instance }} may lack recent revocations, and refuses JWTs unless --stale says otherwise."
-          description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on its machine. The response says whether the nodes or its API key are the cause."
+          summary: "Verifier {{ $labels.instance }} may have missed recent revocations and is rejecting JWTs, unless --stale allows them."
+          description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on that machine to see whether the cause is the nodes or the verifier's API key."
           runbook: docs/use/verifiers.md#while-the-verifier-is-stale
 
       - alert: CurfewVerifierResync
@@ -283,6 +283,6 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "The verifier {{ $labels.instance }} lost its position in the feed, and fetched all revocations again."
-          description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the verifier says why it was away."
+          summary: "Verifier {{ $labels.instance }} lost its position in the feed and fetched all revocations again."
+          description: "Run `curfew cluster status` to see whether a node is behind. If none is, check the verifier's log to see why it was disconnected."
           runbook: docs/reference/policy.md#revocations-and-the-feed

@@ -17,12 +17,12 @@
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
   {{- $formed := dig "metadata" "annotations" "curfew/replicas" "" (first .spec.volumeClaimTemplates) -}}
   {{- if and $formed (ne (atoi $formed) $replicas) -}}
-    {{- fail (printf "replicas is %d, but the cluster has %s nodes: set replicas=%s, or add nodes as docs/run/install.md shows" $replicas $formed $formed) -}}
+    {{- fail (printf "replicas is %d, but the cluster has %s nodes: set replicas=%s, or add nodes as described in docs/run/install.md" $replicas $formed $formed) -}}
   {{- end -}}
 {{- end -}}
 {{- range include "curfew.volumes" . | fromJsonArray -}}
   {{- if gt (int .) $replicas -}}
-    {{- fail (printf "replicas is %d, but the volume data-%s-%d belongs to a further node: set replicas to the number of nodes of this cluster" $replicas $name (int .)) -}}
+    {{- fail (printf "replicas is %d, but the volume data-%s-%d belongs to an additional node: set replicas to the number of nodes in this cluster" $replicas $name (int .)) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -3,7 +3,7 @@
 {{- $name := ternary .Release.Name (print .Release.Name "-curfew") (contains "curfew" .Release.Name) -}}
 {{- /* Kubernetes accepts a longer StatefulSet, but then creates no pod. */ -}}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) -}}
-{{- fail (printf "%s must begin with a letter, and have at most 52 letters, digits and hyphens: choose another name for the release" $name) -}}
+{{- fail (printf "%s must begin with a letter and contain at most 52 letters, digits, and hyphens: choose a different release name" $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end -}}

@@ -42,7 +42,7 @@ node.advertise: {{ include "curfew.host" . }}
 {{- if and .bucket .existingClaim }}
 {{- fail "backup.bucket and backup.existingClaim are both set: choose one" }}
 {{- else if ne (empty .bucket) (empty .existingSecret) }}
-{{- fail "backup.bucket and backup.existingSecret need each other: set both" }}
+{{- fail "backup.bucket and backup.existingSecret must be used together: set both" }}
 {{- else if or .bucket .existingClaim }}
 backup.directory: {{ .bucket | default "/backups" | quote }}
 {{- end }}

@@ -9,7 +9,7 @@ is neither a Secret nor a cluster.
     {{- if and (eq .name "keys") (ne .secret.secretName $name) -}}
       {{- $used := lookup "v1" "Secret" $.Release.Namespace .secret.secretName -}}
       {{- if and $used (not (deepEqual $used.data $secret.data)) -}}
-        {{- fail (printf "the nodes use the Secret %s, and %s is no copy of it: set existingSecret=%[1]s" .secret.secretName $name) -}}
+        {{- fail (printf "the nodes use the Secret %s, and %s is not a copy of it: set existingSecret=%[1]s" .secret.secretName $name) -}}
       {{- end -}}
     {{- end -}}
   {{- end -}}
@@ -17,16 +17,16 @@ is neither a Secret nor a cluster.
 {{- if $secret -}}
   {{- range list "cluster.secret" "root.key" -}}
     {{- if not (get ($secret.data | default dict) .) -}}
-      {{- fail (printf "the Secret %s has no %s: add it, as values.yaml shows" $name .) -}}
+      {{- fail (printf "the Secret %s has no %s: add it as described in values.yaml" $name .) -}}
     {{- end -}}
   {{- end -}}
 {{- else if not .Values.existingSecret -}}
   {{- /* A server answers with a list, even if that has no items. Without a server, the result is empty. */ -}}
   {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
-    {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot see whether a cluster secret exists: create a Secret as values.yaml shows, and set existingSecret" -}}
+    {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot check whether a cluster secret exists: create a Secret as described in values.yaml, and set existingSecret" -}}
   {{- end -}}
   {{- if or .Release.IsUpgrade (include "curfew.volumes" . | fromJsonArray) -}}
-    {{- fail (printf "the Secret %s is missing, and a new one would not open the data of this cluster: put it back, or set existingSecret. To give up the data, uninstall the release and delete its PersistentVolumeClaims" $name) -}}
+    {{- fail (printf "the Secret %s is missing, and a new one could not decrypt this cluster's data: restore it, or set existingSecret. To discard the data, uninstall the release and delete its PersistentVolumeClaims" $name) -}}
   {{- end -}}
 apiVersion: v1
 kind: Secret
