@@ -1,14 +1,14 @@
-# Three nodes on one machine. `scripts/image` makes the image. Before the first start, create the cluster secret in this
-# folder. It is the same for all nodes:
+# Three nodes on one machine. Build the image with `scripts/image`. Before the first start, create the cluster secret,
+# which all nodes share, in this directory:
 #
 #   (umask 077; echo "CURFEW_CLUSTER_SECRET=$(podman run --rm localhost/curfew secret new)" > cluster.env)
 #
-# The nodes form their cluster by themselves. node-1 then has the root API key, so commands run there:
+# The nodes form a cluster automatically. node-1 holds the root API key, so run commands there:
 #
 #   podman-compose exec node-1 curfew cluster status
 #
-# Applications on this machine find their session store by the Sentinels at 127.0.0.1:7417, :7427 and :7437. If they run
-# in the network of these containers, advertise node-N:7406 and node-N:7407 instead.
+# Applications on this machine connect through the Sentinels at 127.0.0.1:7417, :7427, and :7437. If they run in the
+# same network as these containers, advertise node-N:7406 and node-N:7407 instead.
 
 name: curfew
 
@@ -18,11 +18,11 @@ x-settings: &settings
     { id = 2, peer = "node-2:7402", api = "127.0.0.1:7420" },
     { id = 3, peer = "node-3:7402", api = "127.0.0.1:7430" }]
   CURFEW__CLUSTER__ISSUER: http://127.0.0.1:7410
-  # Only this machine reaches the ports below, so the API needs no certificate. For clients on other machines, put a TLS
-  # proxy in front, and set its URL as the issuer before the first start.
+  # The ports below are reachable only from this machine, so the API needs no certificate. For clients on other
+  # machines, add a TLS proxy and set its URL as the issuer before the first start.
   CURFEW__API__LISTEN: 0.0.0.0:7400
   CURFEW__API__BEHIND_TLS_PROXY: "true"
-  # The same holds for the Redis protocol.
+  # The same applies to the Redis-compatible endpoint.
   CURFEW__REDIS__LISTEN: 0.0.0.0:7406
   CURFEW__REDIS__BEHIND_TLS_PROXY: "true"
   CURFEW__SENTINEL__LISTEN: 0.0.0.0:7407

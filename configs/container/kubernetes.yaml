@@ -1,30 +1,30 @@
-# A cluster of three nodes in the namespace `default`, for Kubernetes 1.28 or newer. Push the image to your registry, and
-# set `image` below. Then create the secrets, and apply this file:
+# A three-node cluster in the `default` namespace, for Kubernetes 1.28 or later. Push the image to your registry and set
+# `image` below. Then create the secrets and apply this file:
 #
 #   curfew secret new --out cluster.secret
 #   kubectl create secret generic curfew-cluster --from-file=cluster.secret
 #   kubectl create secret tls curfew-tls --cert=server.pem --key=server.key
 #   kubectl apply -f kubernetes.yaml
 #
-# The nodes form their cluster by themselves. curfew-1 then has the root API key, so commands run there:
+# The nodes form a cluster automatically. curfew-1 holds the root API key, so run commands there:
 #
 #   kubectl exec curfew-1 -- curfew cluster status
 #
-# Clients use https://curfew.default.svc. Applications find their session store by the Sentinels at
-# curfew-N.curfew-nodes.default.svc:7407, with TLS. A client that knows no Sentinel uses rediss://curfew.default.svc:7406.
+# Clients use https://curfew.default.svc. Redis clients connect with TLS through the Sentinels at
+# curfew-N.curfew-nodes.default.svc:7407. Clients that don't support Sentinel can use rediss://curfew.default.svc:7406.
 #
-# The certificate must be for curfew.default.svc and *.curfew-nodes.default.svc. In another namespace, change these names
-# here and in the certificate.
+# The certificate must be valid for curfew.default.svc and *.curfew-nodes.default.svc. If you use a different namespace,
+# change these names both here and in the certificate.
 #
-# If a pod has lost its volume, it waits with an empty one. Let it join again from another pod. For curfew-3:
+# If a pod loses its volume, it waits with an empty one until you admit it from another pod. For example, for curfew-3:
 #
 #   kubectl exec curfew-1 -- curfew cluster admit 3
 #
-# If that pod was curfew-1, the root API key is lost with it. First make a new one on another pod, and use that pod:
+# If that pod was curfew-1, the root API key is lost too. First create a new key on another pod, and then use that pod:
 #
 #   kubectl exec curfew-2 -- curfew api-keys reset-root --data-dir /data/curfew-data
 #
-# Prometheus reads each node at https://curfew-N.curfew-nodes.default.svc:7401/metrics, with an API key:
+# Prometheus scrapes each node at https://curfew-N.curfew-nodes.default.svc:7401/metrics and needs an API key:
 #
 #   kubectl exec curfew-1 -- curfew api-keys create prometheus --scope admin:read
 #
@@ -50,7 +50,7 @@ data:
         { id = 3, peer = "curfew-3.curfew-nodes:7402", api = "curfew-3.curfew-nodes:7400" },
     ]
 
-    # A pod that stops still answers requests, until all clients have learned that it is not ready.
+    # A stopping pod continues to serve requests until all clients have learned that it is not ready.
     [node]
     shutdown_delay_seconds = 10
 
@@ -70,11 +70,11 @@ data:
     certificate_file = "/run/secrets/tls/tls.crt"
     private_key_file = "/run/secrets/tls/tls.key"
 
-    # It has the certificate of [redis].
+    # Uses the certificate from [redis].
     [sentinel]
     listen = "0.0.0.0:7407"
 ---
-# For clients: the nodes that are ready.
+# The Service for clients, which routes to the nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,8 +83,8 @@ spec:
   selector: { app: curfew }
   ports: [{ name: api, port: 443, targetPort: api }, { name: redis, port: 7406, targetPort: redis }]
 ---
-# For the nodes, Prometheus and the clients of Sentinels: a name for each node. The nodes must find each other before
-# they are ready.
+# A DNS name for each node, used by other nodes, Prometheus, and Sentinel clients. The nodes must be able to find each
+# other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -115,7 +115,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: curfew-nodes
-  # The first pod is curfew-1, because the ids of nodes start at 1.
+  # The first pod is curfew-1 because node IDs start at 1.
   ordinals: { start: 1 }
   # A node is ready only after all three have formed the cluster. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -126,7 +126,7 @@ spec:
       labels: { app: curfew }
     spec:
       automountServiceAccountToken: false
-      # The delay in the settings, and at most 10 s to stop.
+      # Covers shutdown_delay_seconds plus up to 10 seconds to stop.
       terminationGracePeriodSeconds: 30
       # With this fsGroup, the node can read the secrets, and no other user can.
       securityContext:

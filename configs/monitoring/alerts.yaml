@@ -1,10 +1,10 @@
-# Prometheus alert rules for Curfew. docs/run/monitoring.md shows how to load them, and lists them with what to do.
+# Prometheus alert rules for Curfew. docs/run/monitoring.md explains how to load them.
 #
-# The rules need scrape jobs whose names begin with `curfew`, one job for each cluster and one for its verifiers.
-# `critical`: users are affected, or will be soon. `warning`: act within a day.
-# Rules with `for: 0s` look back over some minutes by themselves.
+# The rules expect scrape jobs whose names begin with `curfew`: one for each cluster and one for its verifiers.
+# `critical` means that users are affected or soon will be. `warning` means that you should act within a day. Rules with
+# `for: 0s` already cover several minutes in their expression.
 #
-# Test the rules after a change: promtool test rules alerts-test.yaml
+# After a change, test the rules with: promtool test rules alerts-test.yaml
 
 groups:
   - name: curfew-nodes
@@ -28,8 +28,8 @@ groups:
           description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on that machine to see which checks are failing and how to fix them."
           runbook: docs/run/troubleshooting.md#the-node-does-not-become-ready
 
-      # A leader that has lost its followers still has the role, but is not fresh. If all nodes are down, the expression
-      # finds the cluster for an hour by its earlier samples; CurfewProcessDown goes on.
+      # A leader that has lost its followers keeps the role but is not fresh. If all nodes are down, this expression
+      # identifies the cluster from earlier samples for an hour. After that, only CurfewProcessDown keeps firing.
       - alert: CurfewNoLeader
         expr: >-
           count by (job) (count_over_time(curfew_raft_fresh[1h]))
@@ -41,7 +41,7 @@ groups:
           description: "Run `curfew cluster status` on a machine with a running node, and start the unreachable nodes. A majority of the voters must be running."
           runbook: docs/run/troubleshooting.md#requests-fail
 
-      # Only the leader knows how many voters may fail. A cluster of one voter never has a spare one.
+      # Only the leader reports the failure tolerance. A single-voter cluster is excluded because it never has a spare.
       - alert: CurfewNoSpareNode
         expr: max by (job) (curfew_raft_failure_tolerance) == 0 and max by (job) (curfew_raft_voters) > 1
         for: 5m
@@ -78,7 +78,7 @@ groups:
           description: "Run `timedatectl` on that machine and correct the clock. For other fixes, run `curl 'http://127.0.0.1:7401/readyz?verbose'`."
           runbook: docs/run/troubleshooting.md#the-clock-is-wrong
 
-      # The figure is 0 unless the free space falls steadily.
+      # The value is 0 unless free space is falling steadily.
       - alert: CurfewDiskFilling
         expr: curfew_store_full_in_seconds > 0
         for: 1m
@@ -98,7 +98,7 @@ groups:
           description: "Run `df -h` on that machine, and free up space on the file system that contains the data directory."
           runbook: docs/run/troubleshooting.md#the-disk-is-full
 
-      # A node forgets the time at a restart, so this looks back over two days.
+      # The metric resets when a node restarts, so this expression looks back two days.
       - alert: CurfewBackupMissing
         expr: time() - max by (job) (max_over_time(curfew_backup_last_success_timestamp_seconds[2d])) > 25 * 3600
         for: 5m
@@ -135,7 +135,7 @@ groups:
           description: "Configure clients to close unused connections, or raise the open file limit with `systemctl edit curfew`."
           runbook: docs/reference/policy.md#requests
 
-      # The value is 0 if the expiry of the certificate cannot be read.
+      # The value is 0 if the certificate's expiration time can't be read.
       - alert: CurfewCertificateExpires
         expr: curfew_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         for: 1m
@@ -163,7 +163,7 @@ groups:
           description: "Check the log collector, for example with `systemctl status systemd-journald`."
           runbook: docs/run/monitoring.md#logs
 
-      # /readyz answers 503 on purpose.
+      # /readyz is excluded because its 503 responses are intentional.
       - alert: CurfewRequestsFail
         expr: >-
           sum by (job, instance) (rate(curfew_http_requests_total{status=~"5..", route!="/readyz"}[5m]))
@@ -193,7 +193,7 @@ groups:
           description: "Run `curfew cluster status` and start any unreachable nodes. The `waited_for` field in the response identifies the verifier."
           runbook: verifier/docs/confirmation.md#the-response-to-a-confirmed-revocation
 
-      # A day more than the default of the policy's key_rotation_seconds. Change both together.
+      # One day more than the default key_rotation_seconds. If you change that policy setting, change this value too.
       - alert: CurfewSigningKeyOld
         expr: min by (job) (curfew_keys_signer_age_seconds) > 2592000 + 86400
         for: 1m

@@ -1,5 +1,5 @@
-# Envoy asks a node about each request: see docs/use/proxies.md. Write the API key below, and let only Envoy's user
-# read this file.
+# Envoy authenticates each request with a node; see docs/use/proxies.md. Put the API key below, and make this file
+# readable only by Envoy's user.
 
 static_resources:
   listeners:

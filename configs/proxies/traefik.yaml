@@ -1,8 +1,8 @@
-# Traefik asks a node about each request: see docs/use/proxies.md. This file is for `--providers.file.filename`, and
-# the API key is in CURFEW_PROXY_KEY.
+# Traefik authenticates each request with a node; see docs/use/proxies.md. Load this file with
+# `--providers.file.filename`, and put the API key in CURFEW_PROXY_KEY.
 #
-# If the node does not answer, Traefik waits up to 30 s, and responds with 500 without Retry-After. No setting changes
-# only this error.
+# If the node doesn't respond, Traefik waits up to 30 seconds and returns 500 without Retry-After. No setting can change
+# only this error response.
 
 http:
   routers:

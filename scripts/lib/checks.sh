@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# What the scripts that check and build the tree share. Each sources this file at the top of the repository.
+# Shared helpers for the check and build scripts. Each script sources this file from the repository root.
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
 # Prints the comment at the top of a script.
 print_help() { sed -n '2,/^set /s/^# \{0,1\}//p' "$1"; }
 
-# The one way for a script to say that a check cannot run on this machine. It fails with CURFEW_FORBID_SKIPS=1, as in CI.
+# Reports that a check can't run on this machine. Fails if CURFEW_FORBID_SKIPS=1, as in CI.
 skip() {
     printf 'SKIPPED %s: %s\n' "${0##*/}" "$1" >&2
     if [[ -n "${CURFEW_FORBID_SKIPS:-}" ]]; then
@@ -32,7 +32,8 @@ pip_install() {
     python3 -m pip --disable-pip-version-check --python "$1/bin/python" install --quiet "${@:2}"
 }
 
-# Runs a command that fills a folder, unless it has done so for the same list of packages: the text of the list, the folder, the command.
+# Runs a command that populates a directory, unless it has already done so for the same package list. Arguments: the
+# contents of the list, the directory, and the command.
 once() {
     [[ ! -f "$2/installed" || "$(<"$2/installed")" != "$1" ]] || return 0
     rm -rf "$2"
@@ -48,7 +49,7 @@ use_zig() {
     export PATH="$PWD/target/zig/bin:$PATH"
 }
 
-# `--all-targets` alone leaves out the stories of scripts/interop.
+# `--all-targets` alone omits the tests that scripts/interop runs.
 clippy() {
     cargo clippy --quiet --workspace --lib --bins --examples --benches --test '*' -- -D warnings
 }
@@ -57,19 +58,19 @@ steps_folder=""
 step_count=0
 started_steps=()
 
-# Runs a command or a function: the name, then the command. The script goes on after a failure. It ends with a table of
-# its steps, and fails if one of them did.
+# Runs a step. Arguments: its name, then a command or function. The script continues after a failure, prints a table of
+# all steps on exit, and fails if any of them failed.
 step() {
     add_step "$1"
     if [[ -t 1 ]]; then
         run_step "$@"
     else
-        # No pipe: it would wait for a server that the step has left running.
+        # Don't use a pipe, which would wait for any server that the step left running.
         run_step "$@" > >(tee "$steps_folder/$step_count.log") 2>&1
     fi
 }
 
-# A step without which the later ones make no sense.
+# Runs a step that the later steps depend on.
 required_step() {
     step "$@"
     [[ -e "$steps_folder/$step_count.passed" ]] || exit 1
@@ -122,7 +123,7 @@ run_step() {
     fi
 }
 
-# A service for CI may show only the end of the output, so the end repeats what has failed.
+# CI services may show only the end of the output, so repeat the failures there.
 repeat_failures() {
     local log passed='^ *(✔|Running |Doc-tests |running [0-9]+ tests?$|test result: ok|test .* ok$|$)'
     for log in "$steps_folder"/*.log; do

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# What scripts/bench and scripts/soak share: each sources this file, builds its programs, and runs its driver from cluster-tests.
+# Shared by scripts/bench and scripts/soak. Each sources this file, builds its binaries, and runs its driver from
+# cluster-tests.
 
 readonly root="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 keep=false
@@ -9,7 +10,7 @@ failed=false
 
 usage() { sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//p}' "$0"; }
 
-# Ends the driver and all that it started: they are one process group.
+# Stops the driver and everything that it started, which are all in one process group.
 finish() {
     trap '' HUP INT TERM
     [[ -z "$driver" ]] || kill -KILL -- "-$driver" 2>/dev/null || true
@@ -18,7 +19,7 @@ finish() {
     elif "$keep" || "$failed"; then
         printf 'data and logs are kept in %s\n' "$folder" >&2
     else
-        # Those that have just been killed may still be writing.
+        # Processes that were just killed may still be writing.
         rm -rf -- "$folder" 2>/dev/null || { sleep 1 && rm -rf -- "$folder"; }
     fi
 }
@@ -40,10 +41,11 @@ absolute() { [[ "$1" == /* ]] && printf '%s' "$1" || printf '%s/%s' "$2" "$1"; }
 target="$(absolute "${CARGO_TARGET_DIR:-target}" "$root")"
 under="$(absolute "${TMPDIR:-$target}" "$PWD")"
 readonly target under
-# The toolchain is pinned in the repository; the paths among the arguments are the caller's.
+# The toolchain is pinned in the repository, but paths in the arguments are relative to the caller's directory.
 build() { (cd "$root" && cargo build --release "$@"); }
 
-# Runs the example $1 of cluster-tests in a new directory, with the further arguments and those of the script. Exits with its exit code.
+# Runs cluster-tests example $1 in a new directory, with any additional arguments and the script's own. Exits with the
+# example's status.
 run_driver() {
     local name="$1" commit code=0
     shift
@@ -54,7 +56,7 @@ run_driver() {
     mkdir -p "$under"
     folder="$(mktemp -d "$under/$name.XXXXXX")"
     commit="$(git -C "$root" describe --always --dirty --abbrev=12 2>/dev/null || echo unknown)"
-    # With job control, a job is a process group of its own, which the terminal's Ctrl-C does not reach before this script has heard of it.
+    # Job control gives the job its own process group, so Ctrl-C reaches this script instead of the job.
     set -m
     "$target/release/examples/$name" --dir "$folder" --node "$target/release/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
     driver=$!

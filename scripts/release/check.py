@@ -32,7 +32,7 @@ Command = list[str | Path]
 
 
 class User:
-    """Has an empty folder, empty caches, and no registry."""
+    """An environment with an empty directory, empty caches, and no registry."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -63,7 +63,7 @@ class User:
 
     @contextlib.contextmanager
     def serve(self, command: Command) -> Iterator[subprocess.Popen[bytes]]:
-        """Starts a node and uses it. After the block, the node must stop in good order."""
+        """Starts a node and uses it. After the block, the node must shut down gracefully."""
         data = Path(tempfile.mkdtemp(dir=self.folder))
         log = data.with_suffix(".log")
         with log.open("wb") as file:

@@ -1,4 +1,4 @@
-"""Prints the licences of the Rust crates in the program for this machine. It compiles nothing."""
+"""Prints the licenses of the Rust crates in this machine's build of the binary, without compiling anything."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def _licence_texts(crate: Path) -> list[bytes]:
         return texts
     declared = re.search(rb'^license = "(.+)"', (crate / "Cargo.toml").read_bytes(), re.MULTILINE)
     if declared is None:
-        raise SystemExit(f"error: the crate {crate.name} names no licence; do not ship it")
-    return [b"The crate has no file with its licence. It declares: " + declared[1]]
+        raise SystemExit(f"error: the crate {crate.name} does not declare a license; do not ship it")
+    return [b"The crate has no license file. It declares: " + declared[1]]
 
 
 def _crates(rust_target: str | None) -> set[str]:
@@ -41,7 +41,7 @@ def _crates(rust_target: str | None) -> set[str]:
     try:
         lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
     except (OSError, subprocess.CalledProcessError) as error:
-        raise SystemExit(f"error: cargo cannot list the crates whose licences go into the packages: {error}") from None
+        raise SystemExit(f"error: cargo cannot list the crates whose licenses go into the packages: {error}") from None
     # A crate of the workspace has its path after the version.
     return {"-".join(line.replace(" v", " ", 1).split()[:2]) for line in lines if " (/" not in line}
 

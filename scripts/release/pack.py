@@ -1,6 +1,6 @@
-"""Packs a finished program as an archive with its checksum, a wheel, and two npm packages. It compiles nothing.
+"""Packs a built binary as an archive with a checksum, a wheel, and two npm packages, without compiling anything.
 
-The same commit and program always give the same files. It needs git, and cargo for the list of the licences.
+The same commit and binary always produce the same files. Requires git, and cargo for the list of licenses.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def checksum_line(archive: Path) -> str:
 
 
 def _oldest_system(program: bytes, platform: Platform, is_for_test: bool) -> tuple[int, int]:
-    """The glibc or macOS for the tag of the wheel. Ends the script if the program does not fit the platform."""
+    """The glibc or macOS version for the wheel's tag. Exits if the binary doesn't match the platform."""
     try:
         needs = read_needs(program)
     except ValueError as error:
@@ -93,9 +93,9 @@ def _wheel(stem: str, program: bytes, readme: bytes, licences: Content) -> Conte
 
 
 def _npm_program(platform: Platform) -> Content:
-    """It has a launcher too, so that npx can run this file alone.
+    """The package includes a launcher too, so that npx can run this file alone.
 
-    Its command has a name of its own: when older versions of npm leave out the package of another platform, they
+    Its command has a distinct name: when older versions of npm leave out the package of another platform, they
     delete the commands that this package names.
     """
     name = f"{NAME}-{platform}"

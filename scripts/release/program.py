@@ -1,4 +1,4 @@
-"""Reads from a 64-bit ELF or Mach-O file where it can run."""
+"""Determines the platform requirements of a 64-bit ELF or Mach-O file."""
 
 from __future__ import annotations
 

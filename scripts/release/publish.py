@@ -1,6 +1,6 @@
 """Publishes the files of all platforms: to npm, to PyPI, and as a release on GitHub. After a failure, run it again.
 
-It needs npm, uv and gh. Each finds its credentials by itself, in its environment or its settings.
+Requires npm, uv, and gh. Each reads its credentials from its own environment variables or settings.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def main() -> None:
     if tag not in tags and not is_dry:
         raise SystemExit(f"error: this commit does not have the tag {tag}")
 
-    # The launcher is last: an installation in between would leave out a missing program without an error.
+    # Publish the launcher last. Otherwise, an installation in between would silently omit a missing binary.
     for package in [*(it.npm_program for it in platforms), platforms[0].npm_launcher]:
         if is_dry:
             run("npm", "publish", "--dry-run", "--offline", "--loglevel=error", package)

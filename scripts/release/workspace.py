@@ -71,7 +71,7 @@ def files(folder: Path, platform: Platform, oldest: tuple[int, int] | None = Non
 
 
 def version() -> str:
-    """The version of the workspace. Ends the script if a library has another one."""
+    """The version of the workspace. Exits if a library has a different version."""
     (number,) = _find("Cargo.toml", r'\[workspace\.package\]\nversion = "(\d+\.\d+\.\d+)"')
     for file, pattern in _VERSIONS_OF_LIBRARIES.items():
         for other in _find(file, pattern):

@@ -4,5 +4,5 @@ description: A highly available session cluster
 type: application
 version: 0.3.0
 appVersion: 0.3.0
-# A pod learns the id of its node from the label apps.kubernetes.io/pod-index.
+# Each pod reads its node ID from the apps.kubernetes.io/pod-index label.
 kubeVersion: ">=1.28.0-0"

@@ -1,29 +1,31 @@
 image:
-  # Required: where you have pushed the image that scripts/image makes, such as registry.example.org/curfew.
+  # Required. The repository to which you pushed the image from scripts/image, such as registry.example.org/curfew.
   repository: ""
   # Default: the version of the chart.
   tag: ""
-  # The names of Secrets for the registry.
+  # The names of image pull Secrets.
   pullSecrets: []
 
-# The number of nodes: 1, 3, 5, 7 or 9. Three keep working when one fails, five when two fail. An upgrade cannot change it.
+# The number of nodes: 1, 3, 5, 7, or 9. Three nodes tolerate one failure, and five tolerate two. You can't change this
+# value in an upgrade.
 replicas: 3
 
-# The volume of each node. An upgrade cannot change these values; to enlarge a volume, edit its PersistentVolumeClaim.
+# Each node's volume. You can't change these values in an upgrade. To enlarge a volume, edit its PersistentVolumeClaim.
 storage:
   size: 10Gi
-  # Default: the default class of your Kubernetes.
+  # Default: your Kubernetes cluster's default storage class.
   className: ""
 
 # A node holds all sessions in memory.
 resources:
   requests: { cpu: 100m, memory: 256Mi }
 
-# `iss` of the JWTs: the URL at which services find the public keys. Default: https://NAME.NAMESPACE.svc
-# Before you change it, run `curfew policy set issuer=URL`: a node does not start with an issuer that its cluster never had.
+# The `iss` claim of the JWTs, which is the URL at which services find the public keys. Before you change it, run
+# `curfew policy set issuer=URL`, because a node won't start with an issuer that its cluster has never used.
+# Default: https://NAME.NAMESPACE.svc
 issuer: ""
 
-# A Secret of your own with the cluster secret and the root API key. `helm template` and Argo CD need it:
+# An existing Secret that contains the cluster secret and the root API key. Required for `helm template` and Argo CD:
 #
 #   curfew secret new --out cluster.secret
 #   curfew secret new --out root.key
@@ -33,26 +35,26 @@ issuer: ""
 existingSecret: ""
 
 tls:
-  # A Secret with tls.crt and tls.key, such as cert-manager writes. The certificate must be for NAME.NAMESPACE.svc and
-  # *.NAME-nodes.NAMESPACE.svc. The nodes notice a renewed one.
-  # Default: the CA of the cluster gives each node its certificate.
+  # A Secret that contains tls.crt and tls.key, such as one from cert-manager. The certificate must be valid for
+  # NAME.NAMESPACE.svc and *.NAME-nodes.NAMESPACE.svc. The nodes reload it when it is renewed.
+  # Default: the cluster's CA issues a certificate to each node.
   existingSecret: ""
 
-# The Redis protocol on port 7406, and a Sentinel on port 7407 of each node.
+# The Redis-compatible endpoint on port 7406 and a Sentinel on port 7407 of each node.
 redis:
   enabled: false
 
-# Each node makes a backup every day, into a bucket or a volume. `settings.backup` has `every` and `keep`.
+# Each node writes a daily backup to a bucket or a volume. To change that, set `every` and `keep` in `settings.backup`.
 backup:
-  # Such as s3://backups/curfew.
+  # For example, s3://backups/curfew.
   bucket: ""
   # For the bucket: a Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.
   existingSecret: ""
-  # In place of a bucket: a PersistentVolumeClaim that all pods can mount (ReadWriteMany).
+  # Instead of a bucket: a PersistentVolumeClaim that all pods can mount (ReadWriteMany).
   existingClaim: ""
 
-# Further settings of configs/reference.toml, by section. Write a table as text: "{ within_seconds = 60 }".
-# The node checks them: with a wrong one, the first new pod does not start, and the others keep their settings.
+# Additional settings from configs/reference.toml, by section. Write a table as a string: "{ within_seconds = 60 }". The
+# node validates them. If one is invalid, the first updated pod fails to start and the others keep their settings.
 #
 #   settings:
 #     log: { format: json }
@@ -62,12 +64,12 @@ settings: {}
 # For the Prometheus Operator.
 serviceMonitor:
   enabled: false
-  # Required: a Secret with api.key, an API key with the scope admin:read, and ca.pem, the CA of the nodes.
+  # Required. A Secret that contains api.key (an API key with the admin:read scope) and ca.pem (the nodes' CA).
   existingSecret: ""
-  # The labels by which your Prometheus selects it.
+  # The labels that your Prometheus uses to select the ServiceMonitor.
   labels: {}
 
-# These go into the pods unchanged, except that each constraint gets the labelSelector of the pods.
+# These are passed to the pods unchanged, except that the pods' labelSelector is added to each constraint.
 nodeSelector: {}
 tolerations: []
 affinity: {}

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Runs the program with these arguments, ends with its exit code, and never leaves it behind.
+// Runs the binary with the same arguments, exits with its status, and never leaves it running as an orphan.
 "use strict";
 const { spawn } = require("node:child_process");
 const { readFileSync } = require("node:fs");
@@ -18,21 +18,21 @@ function fail(why) {
 }
 
 /**
- * Ends the program if this process is killed: the pipe then closes without a line.
+ * Stops the binary if this process is killed, which closes the pipe without writing a line.
  * @param {import("node:child_process").ChildProcess} program
  */
 function endWithLauncher(program) {
   const watchdog = spawn("/bin/sh", ["-c", 'read -r _ || kill "$0"', String(program.pid)], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
-  watchdog.stdin.on("error", () => undefined); // The watchdog has ended, so it needs no line.
+  watchdog.stdin.on("error", () => undefined); // The watchdog has already exited.
   program.on("exit", () => watchdog.stdin.end("\n"));
 }
 
 /**
- * npm runs a command in a shell, which passes no signal on. So this ends the program when the shell or npm has ended.
+ * npm runs a command in a shell, which doesn't forward signals, so this stops the binary when the shell or npm exits.
  * @param {import("node:child_process").ChildProcess} program
  */
 function endWithNpm(program) {
-  // A script that starts the program in the background wants it to stay.
+  // A script that starts the binary in the background expects it to keep running.
   if (!/^["']?curfew[^&]*$/.test(process.env.npm_lifecycle_script ?? "")) return;
   const atStart = ancestors();
   const timer = setInterval(() => {

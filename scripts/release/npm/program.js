@@ -2,7 +2,7 @@
 const { existsSync } = require("node:fs");
 const { join } = require("node:path");
 
-/** Why no package has a program for this machine, or `null`. */
+/** The reason that no binary is available for this machine, or `null`. */
 function whyUnsupported() {
   const { platform, arch } = process;
   if (platform === "win32") return "Curfew does not run on Windows; run this command in WSL";
@@ -16,7 +16,7 @@ function whyUnsupported() {
   return null;
 }
 
-/** The path of the program. Throws an error that says why there is none. */
+/** Returns the path of the binary, or throws an error that explains why there is none. */
 function findProgram() {
   const name = `curfew-server-${process.platform}-${process.arch}`;
   const own = join(__dirname, "curfew");

@@ -10,7 +10,7 @@
 {{- toJson $numbers -}}
 {{- end -}}
 
-{{/* The number of pods does not change the members of a cluster. With fewer pods than members, it can lose its majority. */}}
+{{/* Changing the number of pods doesn't change the cluster's membership, so too few pods can cost it its quorum. */}}
 {{- define "curfew.checkReplicas" -}}
 {{- $name := include "curfew.name" . -}}
 {{- $replicas := int .Values.replicas -}}

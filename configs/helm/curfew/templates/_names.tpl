@@ -1,7 +1,7 @@
 {{/* The name of the StatefulSet, and of the Service for clients. */}}
 {{- define "curfew.name" -}}
 {{- $name := ternary .Release.Name (print .Release.Name "-curfew") (contains "curfew" .Release.Name) -}}
-{{- /* Kubernetes accepts a longer StatefulSet, but then creates no pod. */ -}}
+{{- /* Kubernetes accepts a longer StatefulSet name, but then fails to create its pods. */ -}}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) -}}
 {{- fail (printf "%s must begin with a letter and contain at most 52 letters, digits, and hyphens: choose a different release name" $name) -}}
 {{- end -}}

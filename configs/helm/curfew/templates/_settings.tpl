@@ -1,5 +1,5 @@
 {{/*
-The settings that the chart decides, as YAML. Kubernetes replaces $(POD) and $(POD_INDEX) in each pod.
+The settings that the chart manages, as YAML. Kubernetes replaces $(POD) and $(POD_INDEX) in each pod.
 */}}
 {{- define "curfew.ownSettings" -}}
 {{- $name := include "curfew.name" . -}}
@@ -11,7 +11,7 @@ The settings that the chart decides, as YAML. Kubernetes replaces $(POD) and $(P
 {{- end -}}
 node.id: $(POD_INDEX)
 node.data_dir: /data/curfew-data
-{{- /* A pod that stops still answers requests, until all clients have learned that it is not ready. */}}
+{{- /* A stopping pod continues to serve requests until all clients have learned that it is not ready. */}}
 node.shutdown_delay_seconds: 10
 cluster.peers: {{ printf "[%s]" (join ", " $peers) | quote }}
 cluster.issuer: {{ .Values.issuer | default (print "https://" (include "curfew.host" .)) | quote }}

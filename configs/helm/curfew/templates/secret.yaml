@@ -1,5 +1,5 @@
 {{- /*
-The data on the volumes is useless without its cluster secret. So the chart creates one only when it has seen that there
+The data on the volumes is useless without its cluster secret, so the chart creates one only after confirming that there
 is neither a Secret nor a cluster.
 */ -}}
 {{- $name := include "curfew.secretName" . -}}
@@ -21,7 +21,7 @@ is neither a Secret nor a cluster.
     {{- end -}}
   {{- end -}}
 {{- else if not .Values.existingSecret -}}
-  {{- /* A server answers with a list, even if that has no items. Without a server, the result is empty. */ -}}
+  {{- /* A server always returns a list, even if it has no items. Without a server, the result is empty. */ -}}
   {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
     {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot check whether a cluster secret exists: create a Secret as described in values.yaml, and set existingSecret" -}}
   {{- end -}}
@@ -34,7 +34,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   annotations:
-    # A hook is no part of the release. So an uninstall keeps this Secret, and a rollback does not undo a change of it.
+    # A hook is not part of the release, so uninstalling keeps this Secret and a rollback doesn't undo changes to it.
     helm.sh/hook: pre-install
 stringData:
   cluster.secret: {{ randAlphaNum 48 | quote }}

@@ -20,7 +20,7 @@ spec:
         serverName: {{ include "curfew.host" . }}
         ca:
           secret: { name: {{ quote $secret }}, key: ca.pem }
-      # The alert rules need one job for each cluster, whose name begins with `curfew`.
+      # The alert rules expect one job per cluster, with a name that begins with `curfew`.
       relabelings:
         - { action: replace, targetLabel: job, replacement: curfew/{{ .Release.Namespace }}/{{ .Release.Name }} }
 {{- end }}

@@ -1,4 +1,4 @@
-# For clients: the nodes that are ready.
+# The Service for clients, which routes to the nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - { name: redis, port: 7406, targetPort: redis }
     {{- end }}
 ---
-# A name for each node. The nodes must find each other before they are ready.
+# A DNS name for each node. The nodes must be able to find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:

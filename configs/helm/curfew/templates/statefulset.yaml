@@ -10,7 +10,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "curfew.name" . }}-nodes
-  # The ids of nodes start at 1.
+  # Node IDs start at 1.
   ordinals: { start: 1 }
   # A node is ready only after all have formed the cluster. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -25,7 +25,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # node.shutdown_delay_seconds, and at most 10 s to stop.
+      # Covers node.shutdown_delay_seconds plus up to 10 seconds to stop.
       terminationGracePeriodSeconds: 30
       # With this fsGroup, the node can read the secrets, and no other user can.
       securityContext:
@@ -69,7 +69,7 @@ spec:
             - { name: redis, containerPort: 7406 }
             - { name: sentinel, containerPort: 7407 }
             {{- end }}
-          # The CA gives a node its first certificate when it is in a cluster. A pod may wait for that for days.
+          # The CA issues a node's first certificate only after it is in a cluster, which a pod may wait days for.
           startupProbe:
             httpGet: { path: /livez, port: api, scheme: HTTPS }
             periodSeconds: 2
@@ -112,8 +112,8 @@ spec:
       metadata:
         name: data
         annotations:
-          # Kubernetes refuses every change of this template. So `replicas` cannot change where the chart does not see
-          # the cluster either: in a rollback, or with Argo CD.
+          # Kubernetes rejects any change to this template. That keeps `replicas` from changing even when the chart
+          # can't see the cluster, as in a rollback or with Argo CD.
           curfew/replicas: {{ .Values.replicas | quote }}
       spec:
         accessModes: [ReadWriteOnce]
