@@ -22,7 +22,7 @@ from licences import third_party_licences
 from program import read_needs
 from workspace import NAME, OLDEST, PLATFORMS, ROOT, Files, Platform, files, version
 
-SUMMARY = "The program curfew: a highly available session cluster"
+SUMMARY = "The curfew binary: a highly available session cluster"
 HERE = Path(__file__).parent
 EXECUTABLES = {"curfew", "curfew-server", "launcher.js"}
 
@@ -58,7 +58,7 @@ def _oldest_system(program: bytes, platform: Platform, is_for_test: bool) -> tup
     try:
         needs = read_needs(program)
     except ValueError as error:
-        raise SystemExit(f"error: cannot pack the program: {error}") from None
+        raise SystemExit(f"error: cannot pack the binary: {error}") from None
     promised = OLDEST[platform.system]
     if needs.platform != platform:
         problem = f"is for {needs.platform}, not for {platform}"
@@ -69,7 +69,7 @@ def _oldest_system(program: bytes, platform: Platform, is_for_test: bool) -> tup
         problem = "needs {} {}.{}, and a release runs with {}.{}".format(system, *needs.oldest, *promised)
     else:
         return max(needs.oldest, promised)
-    raise SystemExit(f"error: the program {problem}; build it with scripts/build-release {platform}")
+    raise SystemExit(f"error: the binary {problem}; build it with scripts/build-release {platform}")
 
 
 def _wheel(stem: str, program: bytes, readme: bytes, licences: Content) -> Content:

@@ -33,7 +33,7 @@ def read_needs(program: bytes) -> Needs:
         if program.startswith(b"\xcf\xfa\xed\xfe"):
             return _read_mach_o(program)
     except (struct.error, IndexError, KeyError) as error:
-        raise ValueError("it is damaged, or for another processor than x86-64 and 64-bit Arm") from error
+        raise ValueError("it is damaged, or was not built for x86-64 or 64-bit Arm") from error
     raise ValueError("it is no 64-bit program for Linux or macOS")
 
 

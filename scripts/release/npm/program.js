@@ -11,7 +11,7 @@ function whyUnsupported() {
   }
   const { header } = /** @type {{ header: { glibcVersionRuntime?: string } }} */ (process.report.getReport());
   if (platform === "linux" && header.glibcVersionRuntime === undefined) {
-    return "this program needs glibc, which Alpine and other systems with musl lack; use Debian, or the container image of Curfew";
+    return "the curfew binary needs glibc, which Alpine and other systems with musl lack; use Debian, or Curfew's container image";
   }
   return null;
 }
