@@ -38,7 +38,7 @@ fn three_commands_make_a_cluster() {
     );
     let invitation = cluster_tests::machines::invitation(&machines, 2);
     machines.join(2, &invitation, "");
-    said(&machines, 1, "it gets its vote together with a third node");
+    said(&machines, 1, "promoted to voter together with a third node");
     assert_eq!(voters(&machines, 1), Ok(vec![1]));
 
     let third = now_us();

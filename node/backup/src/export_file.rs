@@ -264,7 +264,7 @@ fn hash_of_line(before: AuditHash, text: &str) -> AuditHash {
 
 /// The line of an object, and its hash. `before` is the hash of the line before it.
 pub(crate) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
-    let json = serde_json::to_string(object).expect("texts and numbers always serialise");
+    let json = serde_json::to_string(object).expect("strings and numbers always serialize");
     let text = json.strip_suffix('}').expect("it is an object");
     let hash = hash_of_line(before, text);
     (format!("{text}{HASH_MEMBER}{hash}\"}}\n"), hash)

@@ -107,7 +107,7 @@ impl BackupHeader {
             passphrase_rounds,
             salt: URL_SAFE_NO_PAD.encode(self.salt),
         };
-        let object = serde_json::to_vec(&object).expect("texts and numbers always serialise");
+        let object = serde_json::to_vec(&object).expect("strings and numbers always serialize");
         assert!(
             object.len() <= OBJECT_BYTES_MAX,
             "the header of a backup is too long"

@@ -29,11 +29,11 @@ const CA_VALID_FROM: Moment = Moment(WALL_FLOOR_MS - BACKDATING_MS);
 pub enum CaError {
     /// The cluster secrets of this node do not fit.
     #[error(
-        "the key of the CA cannot be used: {0}. Give the node that secret; if it is lost, run `curfew ca reset`"
+        "the CA's private key cannot be used: {0}. Give the node that secret; if it is lost, run `curfew ca reset`"
     )]
     Secret(#[from] UnwrapError),
     /// The library has refused a name or a key.
-    #[error("the certificate cannot be made: {0}")]
+    #[error("the certificate cannot be created: {0}")]
     Certificate(#[from] rcgen::Error),
 }
 

@@ -95,7 +95,7 @@ impl Shares {
         if needed > limit {
             tracing::warn!(target: LOG_TARGET, limit,
                 needed,
-                "the limit of open files is too low for this node: raise it (ulimit -n, LimitNOFILE)"
+                "the open file limit is too low for this node: raise it (ulimit -n, LimitNOFILE)"
             );
         }
         shares
@@ -138,10 +138,10 @@ pub fn raise_limit() {
         Ok(()) if before == limit.current => {}
         Ok(()) => tracing::info!(target: LOG_TARGET, before,
             now = limit.current,
-            "the process raised its limit of open files"
+            "the process raised its open file limit"
         ),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, before, "the process cannot raise its limit of open files")
+            tracing::warn!(target: LOG_TARGET, %error, before, "the process cannot raise its open file limit")
         }
     }
 }

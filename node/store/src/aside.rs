@@ -49,7 +49,7 @@ pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
         tracing::warn!(
             target: LOG_TARGET,
             path = %data_dir.display(),
-            "a recovery was interrupted; the store is as it was before"
+            "a recovery was interrupted; the store was returned to its previous state"
         );
     }
     finish(&aside).map_err(failed)
@@ -89,7 +89,7 @@ impl SetAside {
             return Ok(());
         }
         let why =
-            "it has the data from before an earlier recovery; move it elsewhere, or delete it";
+            "it contains the data from before an earlier recovery; move it elsewhere, or delete it";
         let error = io::Error::new(io::ErrorKind::AlreadyExists, why);
         Err(OpenError::failed("create", &aside, error))
     }
@@ -157,7 +157,7 @@ impl Drop for SetAside {
                 target: LOG_TARGET,
                 %error,
                 path = %aside.display(),
-                "cannot move the store back; move the files of this directory up by hand"
+                "cannot move the store back; manually move the files in this directory to its parent directory"
             );
         }
     }

@@ -255,7 +255,10 @@ impl Database {
             return Ok(None);
         };
         decode(&body).map(Some).ok_or_else(|| {
-            self.damaged(format!("record {} has a wrong layout", key.escape_ascii()))
+            self.damaged(format!(
+                "record {} has an invalid layout",
+                key.escape_ascii()
+            ))
         })
     }
 

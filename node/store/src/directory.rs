@@ -273,7 +273,7 @@ impl Identity {
         let cluster = match fs::read_to_string(&path) {
             Ok(text) => {
                 let id = text.trim_end_matches('\n').parse();
-                Some(id.map_err(|_| OpenError::damaged(&path, "it holds no cluster id"))?)
+                Some(id.map_err(|_| OpenError::damaged(&path, "it contains no cluster id"))?)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(OpenError::failed("read", &path, error)),
@@ -348,7 +348,7 @@ fn refuse_shared(path: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
     let why = format!(
-        "other users may write to it (mode {mode:04o}), as in the root of a mounted volume; set node.data_dir to {}, which the node creates",
+        "other users can write to it (mode {mode:04o}), which is common for the root of a mounted volume; set node.data_dir to {}, which the node will create",
         path.join("curfew").display()
     );
     Err(OpenError::failed(
@@ -456,7 +456,7 @@ fn read_format(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
         .and_then(|uuid| uuid.parse().ok());
     match (store, lines.next()) {
         (Some(store), None) => Ok(Some((format, store))),
-        _ => Err(OpenError::damaged(path, "it names no store uuid")),
+        _ => Err(OpenError::damaged(path, "it contains no store uuid")),
     }
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the directory.
-    #[error("{} is in use by another process: stop that process, or give this node a data directory of its own", .0.display())]
+    #[error("{} is in use by another process: stop that process, or give this node a separate data directory", .0.display())]
     Locked(PathBuf),
     /// The directory belongs to another user. The node runs as that user.
-    #[error("{} belongs to another user, as whom the node runs: run this command as that user, with `sudo -u '#{owner}'` before it", .path.display())]
+    #[error("{} belongs to another user, the one that runs the node: run this command as that user by prefixing it with `sudo -u '#{owner}'`", .path.display())]
     NotOwner {
         /// The directory.
         path: PathBuf,
@@ -23,7 +23,7 @@ pub enum OpenError {
     #[error("{} is not empty and not a curfew data directory: choose an empty directory, or for `curfew serve` an existing data directory", .0.display())]
     Foreign(PathBuf),
     /// The directory holds a store, but the caller wants to create one.
-    #[error("{} already holds the data of a node, and is not overwritten: choose an empty directory", .0.display())]
+    #[error("{} already contains a node's data and will not be overwritten: choose an empty directory", .0.display())]
     Taken(PathBuf),
     /// Another version of curfew wrote the store, in a format that this version cannot read.
     #[error("{} has the store format {found:?}, but this release reads formats up to {known}: start the release that wrote it", .path.display())]
@@ -79,7 +79,7 @@ const ROOM_TO_START_MB: u64 = 16;
 /// number of times.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
-    "the disk is full (cannot {doing} {}): free at least {ROOM_TO_START_MB} MB, and start curfew again if it has ended; no acknowledged data is lost",
+    "the disk is full (cannot {doing} {}): free at least {ROOM_TO_START_MB} MB, and restart curfew if it has exited; no acknowledged data is lost",
     .path.display()
 )]
 pub struct DiskFull {

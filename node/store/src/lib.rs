@@ -246,17 +246,17 @@ fn restore(
         let what = if behind {
             "the tables end before the log begins"
         } else {
-            "the process ended while a snapshot was loaded"
+            "the process exited while a snapshot was being loaded"
         };
         return Err(OpenError::forgot(
             rows.db().dir(),
-            format!("{what}, and there is no whole snapshot to load the tables from"),
+            format!("{what}, and there is no intact snapshot to load the tables from"),
         ));
     };
     warn!(
         target: LOG_TARGET,
         index = snapshot.meta().index(),
-        "the node loads the tables from a snapshot"
+        "loading the tables from a snapshot"
     );
     Ok(rows.replace(snapshot)?)
 }

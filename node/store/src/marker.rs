@@ -52,7 +52,7 @@ impl Marker {
             Err(error) => return Err(OpenError::failed("read", &path, error)),
         };
         let (owner, promise) = decode(&bytes)
-            .ok_or_else(|| OpenError::damaged(&path, "its checksum or layout is wrong"))?;
+            .ok_or_else(|| OpenError::damaged(&path, "its checksum or layout is invalid"))?;
         if owner != store {
             return Err(OpenError::damaged(
                 &path,

@@ -37,7 +37,9 @@ pub(crate) fn panicked(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
         .location()
         .map(ToString::to_string)
         .unwrap_or_default();
-    let message = panic.payload_as_str().unwrap_or("a value that is not text");
+    let message = panic
+        .payload_as_str()
+        .unwrap_or("a value that is not a string");
     let backtrace = Backtrace::capture();
     let backtrace =
         (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());

@@ -57,77 +57,77 @@ names! {
         "Resident memory of this process; on Linux only.";
 
     Counter Count HTTP_REQUESTS_TOTAL = "curfew_http_requests_total" {listener, route, method, status}:
-        "HTTP requests answered; labels `listener`, `route` (the pattern, not the path), `method`, `status`.";
+        "HTTP requests served; labels `listener`, `route` (the pattern, not the path), `method`, `status`.";
     Histogram Seconds HTTP_REQUEST_DURATION_SECONDS = "curfew_http_request_duration_seconds" {listener, route, method}:
-        "Seconds from the headers of a request to the headers of its response; labels `listener`, `route`, `method`.";
+        "Time from receiving a request's headers to sending the response's headers, in seconds; labels `listener`, `route`, `method`.";
 
     Counter Count REDIS_COMMANDS_TOTAL = "curfew_redis_commands_total" {command, result}:
-        "Commands answered by the `redis` listener; labels `command`, `result`: OK, or the code of the error.";
+        "Commands processed by the Redis-compatible endpoint; labels `command`, `result`: OK or the error code.";
     Histogram Seconds REDIS_COMMAND_DURATION_SECONDS = "curfew_redis_command_duration_seconds" {command}:
-        "Seconds that a command of the `redis` listener took; label `command`.";
+        "Time taken to process a Redis command, in seconds; label `command`.";
     Gauge Count STORED_SESSIONS = "curfew_stored_sessions" {application}:
-        "Sessions that an application keeps by the Redis protocol; label `application`.";
+        "Sessions stored through the Redis-compatible endpoint; label `application`.";
     Gauge Count STORED_SESSIONS_WITH_USER = "curfew_stored_sessions_with_user" {application}:
-        "Those of them in which Curfew sees a user; label `application`.";
+        "Stored sessions in which Curfew has identified a user; label `application`.";
     Gauge Count STORED_SESSIONS_UNREADABLE = "curfew_stored_sessions_unreadable" {application}:
-        "Those of them whose value Curfew cannot read; label `application`.";
+        "Stored sessions whose value Curfew cannot parse; label `application`.";
     Counter Count LATE_WRITES_DROPPED_TOTAL = "curfew_late_writes_dropped_total" {application}:
         "Saves that were dropped because their session had ended; label `application`.";
     Counter Count REDIS_REFUSALS_TOTAL = "curfew_redis_refusals_total" {application, kind}:
-        "Redis commands that an application was refused; labels `application`, `kind`: `command`, `script`, `size`, `quota`, `right`, `old_key` or `copy`.";
+        "Redis commands that were rejected; labels `application`, `kind`: `command`, `script`, `size`, `quota`, `right`, `old_key` or `copy`.";
     Counter Count LIFETIMES_CUT_TOTAL = "curfew_lifetimes_cut_total" {application, setting}:
-        "Writes that asked for a longer lifetime than the policy allows; labels `application`, `setting`: the one to raise.";
+        "Writes whose requested TTL was capped by the policy; labels `application`, `setting`: the policy setting to raise.";
 
     Gauge Count CONNECTIONS = "curfew_connections" {listener}:
-        "Open connections; label `listener`: api, admin, peer, redis, sentinel, or verifier (the process `curfew verifier`).";
+        "Open connections; label `listener`: api, admin, peer, redis, sentinel, or verifier (in the `curfew verifier` process).";
     Gauge Count CONNECTIONS_MAX = "curfew_connections_max" {listener}:
-        "Maximum number of open connections, from the limit of open files; further connections wait; label `listener`.";
+        "Maximum number of open connections, derived from the open file limit; additional connections have to wait; label `listener`.";
     Counter Count CONNECTIONS_CLOSED_TOTAL = "curfew_connections_closed_total" {listener, reason}:
-        "Connections without a request that the process closed; labels `listener`, `reason`: idle (for too long) or full (to make room).";
+        "Idle connections closed by the process; labels `listener`, `reason`: idle (idle for too long) or full (closed to make room for a new one).";
     Gauge Seconds CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS = "curfew_certificate_expiration_timestamp_seconds" {listener}:
-        "Time when the certificate of a listener expires, in seconds since the Unix epoch; label `listener`: api, admin, redis.";
+        "Unix time at which a listener's certificate expires, in seconds; label `listener`: api, admin, redis.";
     Counter Count HANDSHAKES_FAILED_TOTAL = "curfew_handshakes_failed_total" {listener}:
-        "TLS handshakes that a client has begun and not completed, and connections without TLS; label `listener`.";
+        "TLS handshakes that a client started but did not complete, including attempts to connect without TLS; label `listener`.";
     Gauge Seconds CA_EXPIRATION_TIMESTAMP_SECONDS = "curfew_ca_expiration_timestamp_seconds":
-        "Time when the CA that signs the certificates of the nodes expires, in seconds since the Unix epoch; +Inf without a CA.";
+        "Unix time at which the CA that signs the nodes' certificates expires, in seconds; +Inf if the cluster has no CA.";
 
     Gauge Count RAFT_ROLE = "curfew_raft_role" {role}:
         "1 for the current role of this node, 0 for the others; label `role`: leader, follower, candidate, learner.";
     Gauge Count RAFT_TERM = "curfew_raft_term":
         "Current Raft term of this node.";
     Gauge Count RAFT_LAST_LOG_INDEX = "curfew_raft_last_log_index":
-        "Index of the last entry in the log of this node.";
+        "Index of the last entry in this node's log.";
     Gauge Count RAFT_COMMITTED_INDEX = "curfew_raft_committed_index":
         "Index of the last log entry that this node knows to be committed.";
     Gauge Count RAFT_APPLIED_INDEX = "curfew_raft_applied_index":
         "Index of the last log entry that this node has applied.";
     Gauge Count RAFT_SNAPSHOT_INDEX = "curfew_raft_snapshot_index":
-        "Index of the last log entry in the newest snapshot of this node.";
+        "Index of the last log entry included in this node's latest snapshot.";
     Gauge Count RAFT_PURGED_INDEX = "curfew_raft_purged_index":
         "Index of the last log entry that this node has purged.";
     Gauge Count RAFT_REPLICATION_LAG_ENTRIES = "curfew_raft_replication_lag_entries" {peer}:
-        "Log entries that a member does not have yet, reported by the leader; label `peer`: the id of the member.";
+        "Log entries that a member has not received yet, reported by the leader; label `peer`: the member's node ID.";
     Gauge Count RAFT_VOTERS = "curfew_raft_voters":
-        "Voters of the cluster, as far as this node knows.";
+        "Number of voters in the cluster, as known to this node.";
     Gauge Count RAFT_FAILURE_TOLERANCE = "curfew_raft_failure_tolerance":
-        "Voters that may still fail before the cluster stops, reported by the leader; NaN on other nodes.";
+        "Number of additional voters that can fail without the cluster losing quorum, reported by the leader; NaN on other nodes.";
     Gauge Count RAFT_FRESH = "curfew_raft_fresh":
-        "1 while this node is fresh and can answer `local` reads, else 0.";
+        "1 if this node is fresh and can serve `local` reads, otherwise 0.";
     Gauge Seconds RAFT_STALENESS_SECONDS = "curfew_raft_staleness_seconds":
-        "Maximum age of the state of this node, in seconds.";
+        "Upper bound on how far this node's state lags behind the cluster, in seconds.";
     Gauge Seconds RAFT_CLOCK_OFFSET_SECONDS = "curfew_raft_clock_offset_seconds":
-        "Wall clock of this node minus cluster time, in seconds.";
+        "This node's wall clock minus cluster time, in seconds.";
     Gauge Count RAFT_CLOCK_STEPPED = "curfew_raft_clock_stepped":
-        "1 while this node ignores its wall clock because that clock stepped, else 0.";
+        "1 if this node is ignoring its wall clock because the clock jumped, otherwise 0.";
     Counter Count RAFT_LATE_ATTEMPTS_TOTAL = "curfew_raft_late_attempts_total":
-        "Log entries that did nothing, because another attempt had decided their write, or its caller had given up.";
+        "Log entries that had no effect because another attempt had already determined the write's outcome or the caller had given up.";
     Counter Count RAFT_LEADER_CHANGES_TOTAL = "curfew_raft_leader_changes_total":
-        "Changes of the leader that this node has seen.";
+        "Leader changes observed by this node.";
 
     Counter Count STORE_SYNCS_TOTAL = "curfew_store_syncs_total":
-        "Syncs of the log to disk.";
+        "Number of times the log was synced to disk.";
     Histogram Count STORE_SYNC_ENTRIES = "curfew_store_sync_entries":
-        "Log entries that one sync wrote to disk.";
+        "Number of log entries written per sync.";
     Counter Count STORE_SYNCED_ENTRIES_TOTAL = "curfew_store_synced_entries_total":
         "Log entries synced to disk.";
     Counter Bytes STORE_SYNCED_BYTES_TOTAL = "curfew_store_synced_bytes_total":
@@ -139,126 +139,126 @@ names! {
     Gauge Bytes STORE_FREE_BYTES = "curfew_store_free_bytes":
         "Free bytes on the file system of the data directory.";
     Gauge Seconds STORE_FULL_IN_SECONDS = "curfew_store_full_in_seconds":
-        "Seconds until that file system is too full for new sessions, at its present pace; 0 if that is not in sight, or has happened.";
+        "Estimated seconds until the data directory's file system is too full for new sessions, at the current rate; 0 if the disk is not filling up or is already full.";
     Gauge Bytes STORE_ROWS_BYTES = "curfew_store_rows_bytes":
-        "Size of all rows of the state: sessions, their data, revocations, the audit log and the rest.";
+        "Total size of all rows in the replicated state, including sessions, session data, revocations, and the audit log.";
     Gauge Bytes STORE_TABLES_BYTES = "curfew_store_tables_bytes":
-        "Size of the file of the tables.";
+        "Size of the tables file on disk.";
 
     Gauge Seconds BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_backup_last_success_timestamp_seconds":
-        "Time of the last complete and stored backup from this node, in seconds since the Unix epoch; 0 if there was none since its start.";
+        "Unix time of the last backup from this node that was completed and stored, in seconds; 0 if there has been none since the node started.";
     Gauge Seconds BACKUP_LAG_SECONDS = "curfew_backup_lag_seconds":
-        "For how long this node has not stored the logouts beside its backups; 0 if it stores none.";
+        "How far the revocation log in this node's backup destination lags behind, in seconds; 0 if this node does not store a revocation log.";
     Gauge Count BACKUP_GAP = "curfew_backup_gap":
-        "1 if logouts since the newest backup are missing in the backup directory or bucket of this node.";
+        "1 if some revocations made since the latest backup are missing from this node's backup directory or bucket, otherwise 0.";
 
     Gauge Count FEED_SUBSCRIBERS = "curfew_feed_subscribers":
-        "Streams of the revocation feed that are open on this node.";
+        "Revocation feed streams that are open on this node.";
     Gauge Count FEED_LAG_ENTRIES = "curfew_feed_lag_entries":
-        "Messages that the slowest stream of this node has not read yet.";
+        "Messages that the slowest stream on this node has not read yet.";
     Counter Count FEED_EVENTS_TOTAL = "curfew_feed_events_total":
-        "Log entries with revocations that this node has published in the feed.";
+        "Log entries containing revocations that this node has published to the feed.";
     Counter Count FEED_RESYNCS_TOTAL = "curfew_feed_resyncs_total":
-        "Streams that this node told to fetch the list of revocations again.";
+        "Streams that this node has instructed to fetch the full revocation list again.";
     Counter Count FEED_DROPPED_TOTAL = "curfew_feed_dropped_total":
-        "Times that a stream was too slow for the messages in memory and had to read from the replicated state.";
+        "Number of times a stream fell behind the in-memory message buffer and had to read from the replicated state.";
 
     Histogram Seconds REVOCATION_APPLIED_SECONDS = "curfew_revocation_applied_seconds":
-        "Seconds from the leader's time stamp of a revocation until this node applied it, by cluster time.";
+        "Seconds from the leader's timestamp on a revocation until this node applied it, measured in cluster time.";
     Histogram Seconds REVOCATION_ACKNOWLEDGED_SECONDS = "curfew_revocation_acknowledged_seconds":
-        "Seconds from the leader's time stamp of a revocation until a verifier of this node applied it, by cluster time.";
+        "Seconds from the leader's timestamp on a revocation until a verifier connected to this node applied it, measured in cluster time.";
     Gauge Count REVOCATION_CONFIRMS_UNDER_WAY = "curfew_revocation_confirms_under_way":
-        "Requests with `confirm` = `everywhere` that wait on this node now.";
+        "Requests with `confirm=everywhere` that are currently waiting on this node.";
     Counter Count REVOCATION_CONFIRMS_TOTAL = "curfew_revocation_confirms_total" {path}:
-        "Requests with `confirm` = `everywhere` that this node completed; label `path`: early, or timer (the longest lease had to expire).";
+        "Requests with `confirm=everywhere` that this node has completed; label `path`: early, or timer (the longest lease had to expire).";
 
     Gauge Count SESSIONS_ACTIVE = "curfew_sessions_active":
         "Active sessions in the replicated state.";
     Gauge Count SESSIONS_ALMOST_FULL = "curfew_sessions_almost_full":
-        "1 if less than a tenth of `sessions_max` is left for logins, else 0.";
+        "1 if less than 10% of `sessions_max` remains available for logins, otherwise 0.";
     Gauge Count SESSIONS_TOMBSTONES = "curfew_sessions_tombstones":
-        "Ended sessions whose records are still kept.";
+        "Revoked or expired sessions whose records are still retained.";
     Gauge Count SESSIONS_VISITORS = "curfew_sessions_visitors":
-        "Sessions of visitors who have not logged in. They are among the active ones.";
+        "Anonymous sessions. These are included in the active sessions.";
     Gauge Bytes SESSION_DATA_BYTES = "curfew_session_data_bytes":
-        "Bytes of the data beside all sessions.";
+        "Total size of the data attached to all sessions.";
     Counter Count SESSIONS_STARTED_TOTAL = "curfew_sessions_started_total":
-        "Sessions started through this node.";
+        "Sessions created through this node.";
     Counter Count SESSIONS_REVOKED_TOTAL = "curfew_sessions_revoked_total":
         "Sessions revoked through this node.";
     Counter Count SESSIONS_EXPIRED_TOTAL = "curfew_sessions_expired_total":
-        "Expired sessions that this node has recorded as the leader.";
+        "Session expirations that this node recorded while it was the leader.";
     Gauge Count KEYED_WRITES = "curfew_keyed_writes":
-        "Writes with an Idempotency-Key that the cluster remembers.";
+        "Writes with an Idempotency-Key whose results the cluster currently retains.";
     Counter Count KEYED_WRITES_REPLAYED_TOTAL = "curfew_keyed_writes_replayed_total":
-        "Repeated writes that this node answered with the recorded response to the same Idempotency-Key.";
+        "Retried writes for which this node returned the response recorded under the same Idempotency-Key.";
     Counter Count AUDIT_DROPPED_TOTAL = "curfew_audit_dropped_total":
-        "Revocations, reads and refused calls that are missing in the audit log because too many of them waited on this node.";
+        "Revocations, reads, and rejected requests that are missing from the audit log because too many entries were queued on this node.";
     Counter Count PROVIDER_TOKENS_TOTAL = "curfew_provider_tokens_total" {provider, result}:
-        "Logout tokens and signals that this node has received; labels `provider`, `result`: accepted, repeated, ignored, refused, failed.";
+        "Logout tokens and Shared Signals events received by this node; labels `provider`, `result`: accepted, repeated, ignored, refused, failed.";
     Gauge Count PROVIDER_FAILING = "curfew_provider_failing" {provider}:
-        "1 if no success has followed the last error of a provider, else 0; label `provider`.";
+        "1 if an identity provider's most recent error has not been followed by a success, otherwise 0; label `provider`.";
     Counter Count ID_TOKENS_UNLINKED_TOTAL = "curfew_id_tokens_unlinked_total" {application}:
-        "ID tokens in stored sessions that belong to no provider of the application; label `application`.";
+        "ID tokens in stored sessions that do not belong to any of the application's identity providers; label `application`.";
     Gauge Count WEBHOOK_BACKLOG = "curfew_webhook_backlog" {webhook}:
-        "Messages that wait for a receiver; label `webhook`.";
+        "Messages waiting to be delivered; label `webhook`.";
     Gauge Seconds WEBHOOK_BACKLOG_AGE_SECONDS = "curfew_webhook_backlog_age_seconds" {webhook}:
-        "Age of the oldest of them, in seconds; label `webhook`.";
+        "Age of the oldest undelivered message, in seconds; label `webhook`.";
     Gauge Count WEBHOOK_PAUSED = "curfew_webhook_paused" {webhook}:
-        "1 while a webhook waits for an operator, else 0; label `webhook`.";
+        "1 if the webhook is paused and needs an operator's attention, otherwise 0; label `webhook`.";
     Gauge Seconds WEBHOOK_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_webhook_last_success_timestamp_seconds" {webhook}:
-        "Time of the last delivery, in seconds since the Unix epoch; 0 if there was none; label `webhook`.";
+        "Unix time of the last successful delivery, in seconds; 0 if there has been none; label `webhook`.";
     Gauge Seconds WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS = "curfew_webhook_last_error_timestamp_seconds" {webhook}:
-        "Time of the last failed attempt, in seconds since the Unix epoch; 0 if there was none; label `webhook`.";
+        "Unix time of the last failed delivery attempt, in seconds; 0 if there has been none; label `webhook`.";
     Counter Count JWT_ISSUED_TOTAL = "curfew_jwt_issued_total" {alg}:
         "JWTs signed by this node; label `alg`.";
     Counter Count JWT_REJECTED_TOTAL = "curfew_jwt_rejected_total" {reason}:
-        "JWTs refused by this node; label `reason`.";
+        "JWTs rejected by this node; label `reason`.";
 
     Gauge Seconds KEYS_SIGNER_AGE_SECONDS = "curfew_keys_signer_age_seconds":
-        "Seconds since the current signing key began to sign.";
+        "Seconds since the current signing key started signing JWTs.";
     Gauge Count KEYS = "curfew_keys" {state}:
-        "Signing keys that the cluster keeps; label `state`: next, signing, verifying, retired, withdrawn.";
+        "Signing keys in the cluster; label `state`: next, signing, verifying, retired, withdrawn.";
     Counter Count KEYS_ROTATED_TOTAL = "curfew_keys_rotated_total":
-        "Rotations of the signing key by this node, on request or automatically.";
+        "Signing key rotations performed by this node, either on request or on schedule.";
     Counter Count KEYS_WITHDRAWN_TOTAL = "curfew_keys_withdrawn_total":
         "Signing keys withdrawn through this node.";
 
     Gauge Count ACTORS_LIVE = "curfew_actors_live":
-        "Session actors in the memory of this node.";
+        "Session actors currently in this node's memory.";
     Counter Count ACTORS_WOKEN_TOTAL = "curfew_actors_woken_total":
         "Session actors started by this node.";
     Counter Count ACTORS_SLEPT_TOTAL = "curfew_actors_slept_total":
-        "Session actors stopped because their session was not in use, or to make room for others.";
+        "Session actors stopped because their session was idle or to make room for other actors.";
     Gauge Count ACTORS_MAILBOX_DEPTH = "curfew_actors_mailbox_depth":
-        "Messages that wait in the mailboxes of session actors.";
+        "Messages waiting in the mailboxes of session actors.";
     Gauge Count ACTORS_MAILBOX_DEPTH_MAX = "curfew_actors_mailbox_depth_max":
-        "Highest number of messages that waited at the same time since the start of the process.";
+        "Highest number of messages that have been waiting in actor mailboxes at one time since the process started.";
     Counter Count ACTORS_TOUCHES_SENT_TOTAL = "curfew_actors_touches_sent_total":
-        "Last-seen times of sessions that this node has recorded in the cluster.";
+        "Updates to sessions' last-seen times that this node has recorded in the cluster.";
 
     Gauge Count VERIFIER_FRESH = "curfew_verifier_fresh":
-        "1 while the verifier can prove that it knows every revocation, else 0.";
+        "1 if the verifier is fresh (it holds a lease and can accept JWTs), otherwise 0.";
     Gauge Seconds VERIFIER_STALENESS_SECONDS = "curfew_verifier_staleness_seconds":
-        "Maximum time since the verifier knew every revocation, in seconds.";
+        "Upper bound on the time since the verifier last knew about every revocation, in seconds.";
     Gauge Count VERIFIER_REVOCATIONS = "curfew_verifier_revocations":
-        "Revocations in the memory of the verifier.";
+        "Revocations held in the verifier's memory.";
     Gauge Count VERIFIER_KEYS = "curfew_verifier_keys":
-        "Public keys of the cluster that the verifier knows.";
+        "Public signing keys known to the verifier.";
     Gauge Count VERIFIER_FOLLOWS = "curfew_verifier_follows" {node}:
-        "1 for the node whose feed the verifier follows, 0 for nodes that it followed before; label `node`.";
+        "1 for the node whose feed the verifier currently follows, 0 for nodes that it followed earlier; label `node`.";
     Counter Count VERIFIER_STREAMS_TOTAL = "curfew_verifier_streams_total":
-        "Streams that the verifier has opened to nodes.";
+        "Feed streams that the verifier has opened.";
     Counter Count VERIFIER_REVOKED_TOTAL = "curfew_verifier_revoked_total":
-        "Revocations that the verifier has received on streams.";
+        "Revocations that the verifier has received over feed streams.";
     Counter Count VERIFIER_ACKS_TOTAL = "curfew_verifier_acks_total":
-        "Acknowledgements of the verifier that nodes have accepted.";
+        "Acknowledgments from the verifier that a node has accepted.";
     Counter Count VERIFIER_RESYNCS_TOTAL = "curfew_verifier_resyncs_total":
-        "Times that the verifier had to fetch the list of revocations again.";
+        "Number of times the verifier had to fetch the full revocation list again.";
     Histogram Seconds VERIFIER_APPLY_LAG_SECONDS = "curfew_verifier_apply_lag_seconds":
-        "Seconds from the commit of a revocation until the verifier applied it, by the wall clocks of both machines.";
+        "Seconds from the commit of a revocation until the verifier applied it, measured by comparing the wall clocks of both machines.";
     Counter Count VERIFIER_VERDICTS_TOTAL = "curfew_verifier_verdicts_total" {code}:
-        "JWTs that the verifier has checked; label `code`: accepted, or the reason of the refusal.";
+        "JWTs checked by the verifier; label `code`: accepted, or the reason the JWT was rejected.";
 }
 
 /// Registers the type, unit and help text of every metric.

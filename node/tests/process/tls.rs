@@ -169,7 +169,7 @@ fn command_line_names_each_fault_of_tls() {
         (
             https.clone(),
             Some(&home.path("server.key")),
-            "holds no certificate, but a section \"PRIVATE KEY\"",
+            "contains no certificate, only a section \"PRIVATE KEY\"",
         ),
     ] {
         let error = home

@@ -51,7 +51,7 @@ fn rewrap_is_complete_or_says_why_not() {
 
     cluster.speaks_newest(3);
     restart(&cluster, 3, &[OLD, NEW]);
-    assert_obstacle(&rewrap(&cluster, 1), "is not the first one of node 3");
+    assert_obstacle(&rewrap(&cluster, 1), "is not the first secret on node 3");
 
     restart(&cluster, 3, &[NEW, OLD]);
     let logins = AtomicU64::new(0);

@@ -126,7 +126,7 @@ fn survivor_goes_on_alone() {
         .expect("the command still reads");
     let (done, said) = end(asking);
     assert!(
-        !done && said.contains("has run since you were asked"),
+        !done && said.contains("has run since the confirmation prompt"),
         "{said}"
     );
 

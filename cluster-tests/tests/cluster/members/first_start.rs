@@ -38,7 +38,7 @@ fn wrong_list_of_peers_prevents_a_cluster() {
         }
     });
     assert!(
-        cluster.log(1).contains("another list"),
+        cluster.log(1).contains("a different list"),
         "the log says it too: {}",
         cluster.log(1)
     );

@@ -506,7 +506,7 @@ fn running_node_gives_up_a_repair() {
     wait_for("the node runs alone", || cluster.status(1));
     let refused = recover(&cluster, 1, 0, &["--yes"]);
     assert!(
-        !refused.status.success() && said(&refused).contains("The node does not try again"),
+        !refused.status.success() && said(&refused).contains("The node will not retry"),
         "{}",
         said(&refused)
     );

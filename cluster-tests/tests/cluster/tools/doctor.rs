@@ -226,7 +226,7 @@ fn closed_port_is_found_until_it_opens() {
     let closed = cluster.a_follower();
     wait_until("the cluster has recorded the address", || {
         let log = cluster.log(closed);
-        log.contains("the cluster reaches this node at its address")
+        log.contains("the cluster can reach this node at its address")
             .then_some(())
             .ok_or(log)
     });

@@ -44,7 +44,7 @@ impl Frame {
         }
         let id_len = text.len();
         let data = serde_json::to_string(data)
-            .expect("the bodies of the feed are maps of texts and numbers");
+            .expect("the bodies of the feed are maps of strings and numbers");
         push(&mut text, format_args!("event: {event}\ndata: {data}\n\n"));
         Self {
             bytes: text.into(),

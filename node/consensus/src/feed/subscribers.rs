@@ -207,7 +207,7 @@ pub enum SubscribeError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AckError {
     /// There is no such stream, or it belongs to another API key.
-    #[error("no open stream of this API key has this subscriber id")]
+    #[error("this API key has no open stream with this subscriber id")]
     NotHere,
     /// The index was not published yet, so no subscriber can have applied it.
     #[error("index {acked} was acknowledged, but {told} is the last published index")]

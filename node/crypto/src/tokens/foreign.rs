@@ -17,22 +17,22 @@ pub enum ForeignError {
     #[error("is not a JWT")]
     Malformed,
     /// A JWE.
-    #[error("is encrypted; switch the encryption of tokens off at the provider")]
+    #[error("is encrypted; disable token encryption at the identity provider")]
     Encrypted,
     /// No signature, a shared secret, or an algorithm that is not implemented.
     #[error(
-        "must be signed with RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; choose such a key at the provider"
+        "must be signed with RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; choose such a key at the identity provider"
     )]
     Algorithm,
     /// The header names extensions that a reader must understand.
-    #[error("has the header crit, which Curfew does not support")]
+    #[error("has the crit header, which Curfew does not support")]
     Critical,
     /// The document is no key set.
     #[error("is not a JSON Web Key Set")]
     NoKeySet,
     /// No key of the set can check a signature, or too many can.
     #[error(
-        "must have 1 to {KEYS_MAX} public keys for signatures: RSA with 2048 bits or more, P-256, P-384 or Ed25519"
+        "must contain 1 to {KEYS_MAX} public signing keys: RSA with 2048 bits or more, P-256, P-384 or Ed25519"
     )]
     KeyCount,
 }

@@ -37,7 +37,7 @@ pub enum SigningKeyError {
     #[error("signing key {0} occurs twice in the keyring")]
     Twice(String),
     /// More than one key has the state `Signing`.
-    #[error("the keyring has more than one key that signs")]
+    #[error("the keyring has more than one active signing key")]
     Signers,
 }
 

@@ -54,7 +54,7 @@ pub enum MintError {
     #[error("the session has expired")]
     Expired,
     /// The JWT would be too long. Holds its length in bytes.
-    #[error("the JWT would have {0} bytes; at most {MINTED_MAX_BYTES} are allowed")]
+    #[error("the JWT would be {0} bytes long; at most {MINTED_MAX_BYTES} are allowed")]
     TooLarge(usize),
     /// The session's own claims are not a valid and unambiguous JSON object.
     #[error("the claims of the session cannot be read: {0}")]

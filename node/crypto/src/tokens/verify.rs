@@ -25,13 +25,13 @@ pub enum VerifyError {
     #[error(transparent)]
     Jwt(#[from] JwtError),
     /// `kid` names no key of this cluster.
-    #[error("the token names a key that this cluster does not have")]
+    #[error("the token specifies a signing key that this cluster does not have")]
     UnknownKey,
     /// The key has been retired.
-    #[error("the key of the token has been retired")]
+    #[error("the token's signing key has been retired")]
     RetiredKey,
     /// The key was withdrawn in an emergency.
-    #[error("the key of the token was withdrawn")]
+    #[error("the token's signing key was withdrawn")]
     WithdrawnKey,
 }
 

@@ -70,17 +70,18 @@ impl Outage {
     #[must_use]
     pub fn advice(self) -> String {
         let (why, remedy) = if self.wall.ms_since(self.last_at) > MAX_OUTAGE_MS {
-            ("it seems to have been off for more than 30 days", "")
+            ("it appears to have been down for more than 30 days", "")
         } else {
             (
-                "it was off, and the clocks of the running members disagree",
+                "it was down, and the clocks of the running members disagree",
                 " Start the members that are still down.",
             )
         };
         format!(
-            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {why}. Its last entry is from {}, and this \
-             wall clock shows {}.{remedy} Set all clocks right, and run NTP. If this clock is right, you can also run \
-             `{ACCEPT_COMMAND} --data-dir DIR` on this machine",
+            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {why}. \
+             Its last entry is from {}, and this wall clock shows {}.{remedy} Correct all clocks \
+             and run NTP. If this clock is correct, you can also run `{ACCEPT_COMMAND} \
+             --data-dir DIR` on this machine",
             self.last_at, self.wall
         )
     }
@@ -579,8 +580,8 @@ impl Face {
         let change = self.fence.begin(at.0);
         if self.fence.disbelief() == Some(ClockRejection::LongOutage) {
             warn!(target: LOG_TARGET, time = %at, wall = %Moment(self.fence.real_ms()), command = ACCEPT_COMMAND,
-                "clock_stepped: the wall clock is more than 30 days ahead of cluster time, and this node does not follow it; \
-                 if the clock is right, run the command"
+                "clock_stepped: the wall clock is more than 30 days ahead of cluster time, so \
+                 this node is ignoring it; if the clock is correct, run the command shown"
             );
         } else {
             log_change(change, "start");
@@ -592,7 +593,7 @@ fn log_change(change: FenceChange, because: &'static str) {
     match change {
         FenceChange::None => {}
         FenceChange::Stepped(step_ms) => warn!(target: LOG_TARGET, step_ms,
-            "the wall clock jumped, and this node does not follow it"
+            "the wall clock jumped, so this node is ignoring it"
         ),
         FenceChange::Rejoined => {
             info!(target: LOG_TARGET, because, "this node follows its wall clock again")

@@ -139,7 +139,7 @@ fn started(
     // there too.
     let why = |listener: SocketAddr| {
         if !peer.ip().is_loopback() && listener.ip().is_loopback() {
-            "  (this machine only: it has no TLS; --tls opens it)"
+            "  (this machine only: TLS is off; use --tls for remote access)"
         } else {
             ""
         }
@@ -186,7 +186,7 @@ fn ready(
     if !resumed && let Some(issuer) = cluster.view().read().issuer() {
         let _ = writeln!(
             text,
-            "  issuer of its JWTs: {issuer} (`curfew policy set issuer=URL` changes it)"
+            "  JWT issuer: {issuer} (change it with `curfew policy set issuer=URL`)"
         );
     }
     if !holds_root_key(cluster, root_key) {
@@ -230,7 +230,7 @@ fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
         }
         2 => "  next: `curfew join` on a third machine\n",
         _ => {
-            "  next: `curfew applications add shop > shop.env`, with the root API key, connects an application\n"
+            "  next: to connect an application, run `curfew applications add shop > shop.env` with the root API key\n"
         }
     }
 }

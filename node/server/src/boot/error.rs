@@ -36,7 +36,7 @@ pub enum BootError {
     Secret(String),
     /// The settings are those of another cluster.
     #[error(
-        "{key} is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the value of the cluster, or remove the setting"
+        "{key} is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the cluster's value, or remove the setting"
     )]
     OtherCluster {
         /// The name of the setting.

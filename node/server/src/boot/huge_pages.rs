@@ -42,7 +42,7 @@ pub(super) async fn allow_while_large(disk: Health) {
         if are_useful != are_allowed
             && let Err(error) = disable_transparent_huge_pages(!are_useful)
         {
-            tracing::warn!(target: LOG_TARGET, %error, "the node cannot switch huge pages on or off");
+            tracing::warn!(target: LOG_TARGET, %error, "the node cannot enable or disable huge pages");
             return;
         }
         are_allowed = are_useful;

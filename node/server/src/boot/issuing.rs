@@ -42,7 +42,7 @@ pub(super) fn show_kept(data_dir: &Path, listeners: &IssuedCertificate) {
                 target: LOG_TARGET,
                 error,
                 path = %path.display(),
-                "the last certificate cannot be used; the node issues a new one when it has loaded its state"
+                "the previous certificate cannot be used; the node will issue a new one after loading its state"
             );
         }
     }
@@ -98,7 +98,7 @@ impl Issuer {
                 tracing::error!(
                     target: LOG_TARGET,
                     error,
-                    "the node cannot bring its certificate up to date; it tries again"
+                    "the node cannot update its certificate; it will retry"
                 );
             }
             let pause = failure.as_ref().map_or(CHECK_INTERVAL, |_| RETRY_INTERVAL);
@@ -122,7 +122,7 @@ impl Issuer {
             .map_err(|error| error.to_string())?;
         let (name, command) = (ca.name.clone(), Command::ChangeCa(CaChange::Create(ca)));
         let done = cluster.propose(dice::command_id(), command).await;
-        let done = done.map_err(|error| format!("the cluster cannot make its CA: {error}"))?;
+        let done = done.map_err(|error| format!("the cluster cannot create its CA: {error}"))?;
         // After a refusal, another node was faster.
         if !matches!(done.outcome, Outcome::Refused(_)) {
             tracing::info!(target: LOG_TARGET, ca = name, "the cluster has a new CA");

@@ -74,7 +74,7 @@ fn keep(
 ) -> Result<(), BootError> {
     let failed = |path: PathBuf, error: std::io::Error| {
         BootError::Join(format!(
-            "{} cannot be written: {error}; remove the cause, and run `curfew join` again with the same data directory",
+            "{} cannot be written: {error}; fix the problem, then run `curfew join` again with the same data directory",
             path.display()
         ))
     };
@@ -131,7 +131,7 @@ fn check_secrets(config: &Config) -> Result<(), BootError> {
         return Ok(());
     }
     Err(BootError::Join(
-        "the cluster secret in the settings is not that of this cluster: remove it there; the data directory has the right one".to_owned(),
+        "the cluster secret in the settings does not belong to this cluster: remove it from the settings; the data directory contains the correct one".to_owned(),
     ))
 }
 

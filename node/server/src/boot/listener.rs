@@ -101,7 +101,7 @@ impl SigningKeyWatch {
                 tracing::error!(
                     target: LOG_TARGET,
                     %error,
-                    "the node cannot open the signing keys with its cluster secrets"
+                    "the node cannot decrypt the signing keys with its cluster secrets"
                 );
                 self.keys.store(None);
             }

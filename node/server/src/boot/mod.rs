@@ -299,7 +299,7 @@ impl Node {
         {
             tracing::warn!(
                 target: LOG_TARGET,
-                "the last calls are missing in the audit log, because the cluster did not accept them in time"
+                "the most recent requests are missing from the audit log because the cluster did not accept their entries in time"
             );
         }
         silence_raft();

@@ -20,7 +20,7 @@ pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
     tracing::info!(
         target: LOG_TARGET,
         node = node_id,
-        "the cluster has admitted this node under a new id, and the node starts again"
+        "the cluster has admitted this node under a new id; the node is restarting"
     );
     let members = members
         .iter()
@@ -55,6 +55,6 @@ pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
     };
     fail(
         1,
-        &format!("the node could not start again ({error}): start it"),
+        &format!("the node could not restart ({error}): start it manually"),
     )
 }

@@ -49,9 +49,9 @@ pub(super) fn open(
     if texts.is_empty() {
         let path = data_dir.join(CLUSTER_SECRET_FILE);
         if has_cluster {
-            let why = "is missing, and no other secret can open the signing keys: restore the file, or set CURFEW_CLUSTER_SECRET to its content";
+            let why = "is missing, and no other secret can decrypt the signing keys: restore the file, or set CURFEW_CLUSTER_SECRET to its contents";
             return Err(BootError::Secret(format!(
-                "the file of the cluster secret, {}, {why}",
+                "the cluster secret file, {}, {why}",
                 path.display()
             )));
         }

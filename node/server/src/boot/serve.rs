@@ -43,7 +43,7 @@ pub fn serve(config: Config, launch: Launch) -> u8 {
             signal = signals.next() => {
                 // Nothing has been promised to a client yet, and the store survives a process that
                 // ends at any moment.
-                tracing::info!(target: LOG_TARGET, signal, "stopped before the start was complete");
+                tracing::info!(target: LOG_TARGET, signal, "stopped before startup was complete");
                 return 0;
             }
         };
@@ -71,7 +71,7 @@ async fn start(
         tracing::warn!(
             target: LOG_TARGET,
             %error,
-            "the node cannot keep its flags in the data directory; repeat them at the next start"
+            "the node cannot save its flags in the data directory; pass them again at the next start"
         );
     }
     Ok((node, schemes))
@@ -94,7 +94,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
             banner.abort();
             return start_again(node, admitted).await;
         }
-        why = &mut node.died => Err(why.unwrap_or_else(|_| "the runtime of Raft ended".to_owned())),
+        why = &mut node.died => Err(why.unwrap_or_else(|_| "the Raft runtime stopped".to_owned())),
     };
     banner.abort();
     match ended {
@@ -185,7 +185,7 @@ pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
             tracing::warn!(
                 target: LOG_TARGET,
                 %address,
-                "the verifier does not listen on loopback: every machine that reaches this port can use it, and JWTs are sent unencrypted"
+                "the verifier does not listen on loopback: any machine that can reach this port can use it, and JWTs are sent unencrypted"
             );
         }
         announce(address, &nodes);

@@ -241,7 +241,7 @@ pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: A
     {
         tracing::warn!(
             target: LOG_TARGET,
-            "this node has a root API key that the cluster does not accept; if the right one is lost, run `curfew api-keys reset-root`"
+            "this node has a root API key that the cluster does not accept; if the correct key is lost, run `curfew api-keys reset-root`"
         );
     }
 }
@@ -296,7 +296,7 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
                     tracing::warn!(
                         target: LOG_TARGET,
                         %error,
-                        "the node cannot write what `curfew config check` reads into the data directory; it tries again"
+                        "the node cannot write the file that `curfew config check` reads from the data directory; it will retry"
                     );
                 }
                 Ok(Err(_)) => {}
@@ -313,7 +313,7 @@ pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) 
     if let Some(file) = MemberFile::in_data_dir(data_dir)
         && let Err(error) = file.note(member)
     {
-        tracing::debug!(target: LOG_TARGET, %error, "the node cannot write the file beside its data directory");
+        tracing::debug!(target: LOG_TARGET, %error, "the node cannot write the member file next to its data directory");
     }
 }
 

@@ -130,7 +130,7 @@ fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
         || !rest.bytes().all(|byte| byte.is_ascii_graphic())
     {
         return Err(BucketError::new(
-            "the endpoint for S3 is no URL such as https://s3.example.com: correct AWS_ENDPOINT_URL or backup.s3_endpoint",
+            "the S3 endpoint is not a URL such as https://s3.example.com: correct AWS_ENDPOINT_URL or backup.s3_endpoint",
         ));
     }
     if is_plain && !allow_http {
@@ -212,7 +212,7 @@ mod tests {
         ] {
             let said = refusal(&none, &[("AWS_ENDPOINT_URL", wrong)]).unwrap();
             assert!(
-                said.contains("is no URL") && !said.contains("hidden"),
+                said.contains("is not a URL") && !said.contains("hidden"),
                 "{said}"
             );
         }

@@ -234,7 +234,7 @@ fn private_key_in(bytes: &[u8]) -> Result<String, String> {
         let remedy =
             "decrypt it with `openssl pkey -in FILE -out NEW` and run chmod 0600 on the new file";
         return Err(format!(
-            "holds an encrypted private key, and a node cannot ask for its passphrase: {remedy}"
+            "contains an encrypted private key, and a node cannot prompt for its passphrase: {remedy}"
         ));
     }
     if labels(&text).any(|label| PRIVATE_KEYS.contains(&label)) {
@@ -257,9 +257,11 @@ fn text(bytes: &[u8], conversion: &str) -> Result<String, String> {
 fn missing_pem_message(what: &str, label: &str, text: &str) -> String {
     match labels(text).next() {
         Some(other) => format!(
-            "holds no {what}, but a section {other:?}: choose the file with the line -----BEGIN {label}-----"
+            "contains no {what}, only a section {other:?}: choose the file with the line -----BEGIN {label}-----"
         ),
-        None => format!("holds no {what}: a PEM file has the line -----BEGIN {label}-----"),
+        None => {
+            format!("contains no {what}: a PEM file must include the line -----BEGIN {label}-----")
+        }
     }
 }
 
@@ -378,7 +380,7 @@ mod tests {
         let refused = home.refused();
         assert!(
             refused.starts_with("api.certificate_file (file /")
-                && refused.contains("holds no certificate"),
+                && refused.contains("contains no certificate"),
             "{refused}"
         );
         assert!(!refused.contains(other_key.lines().nth(1).unwrap()));
@@ -444,11 +446,11 @@ mod tests {
         for (refused, expected) in [
             (
                 certificates_in(key.as_bytes()),
-                "holds no certificate, but a section \"PRIVATE KEY\"",
+                "contains no certificate, only a section \"PRIVATE KEY\"",
             ),
             (
                 certificates_in(b""),
-                "holds no certificate: a PEM file has the line -----BEGIN CERTIFICATE-----",
+                "contains no certificate: a PEM file must include the line -----BEGIN CERTIFICATE-----",
             ),
             (
                 certificates_in(&[0x30, 0x82, 1, 0]),
@@ -460,7 +462,7 @@ mod tests {
             ),
             (
                 private_key_in(section("CERTIFICATE").as_bytes()),
-                "holds no private key, but a section \"CERTIFICATE\"",
+                "contains no private key, only a section \"CERTIFICATE\"",
             ),
             (
                 private_key_in(section("ENCRYPTED PRIVATE KEY").as_bytes()),
@@ -468,7 +470,7 @@ mod tests {
             ),
             (
                 private_key_in(old.as_bytes()),
-                "holds an encrypted private key",
+                "contains an encrypted private key",
             ),
         ] {
             let refused = refused.unwrap_err();

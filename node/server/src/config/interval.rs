@@ -44,7 +44,7 @@ impl FromStr for Interval {
         seconds
             .filter(|seconds| *seconds > 0)
             .map(Self)
-            .ok_or("is not a number of seconds, or a number and s, m, h or d")
+            .ok_or("is not a number of seconds, or a number followed by s, m, h or d")
     }
 }
 
@@ -72,7 +72,7 @@ impl<'de> Deserialize<'de> for Interval {
             type Value = Interval;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a time such as \"12h\" or \"7d\"")
+                f.write_str("a duration such as \"12h\" or \"7d\"")
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Interval, E> {

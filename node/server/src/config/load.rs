@@ -122,7 +122,9 @@ pub(super) fn layers_of(
             return Err(ConfigError::for_setting(
                 "",
                 "the configuration file",
-                format!("has no name: set --config or {CONFIG_VARIABLE} to its path, or remove it"),
+                format!(
+                    "has an empty path: set --config or {CONFIG_VARIABLE} to the file's path, or remove the option"
+                ),
             ));
         }
         layers = layers.merge(file(&path)?);
@@ -228,7 +230,7 @@ fn with_own_addresses(
 fn file(path: &Path) -> Result<FileLayer, ConfigError> {
     let text = text_of(path)?;
     if text.trim().is_empty() {
-        let remedy = "check the mount or the template that should fill it. To start with the defaults, leave --config out, or write a comment into the file";
+        let remedy = "check the mount or the template that should populate it. To start with the defaults, omit --config, or add a comment to the file";
         return Err(refuse_file(
             path,
             format!("is empty, and a node would form a new cluster: {remedy}"),

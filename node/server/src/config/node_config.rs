@@ -184,7 +184,7 @@ impl Config {
         self.redis.user_fields.iter().filter_map(|path| {
             let error = curfew_values::check_path(path).err()?;
             Some(format!(
-                "redis.user_fields: {path:?} is not likely to find a user: {error}"
+                "redis.user_fields: {path:?} is unlikely to identify a user: {error}"
             ))
         })
     }

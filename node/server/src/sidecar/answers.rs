@@ -162,7 +162,7 @@ fn conditions(shared: &SidecarState) -> Vec<Condition> {
     let serving = if shared.draining() {
         Err("this process is shutting down".to_owned())
     } else {
-        Ok("this process takes requests".to_owned())
+        Ok("this process is accepting requests".to_owned())
     };
     vec![
         Condition::needed(

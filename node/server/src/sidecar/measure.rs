@@ -73,7 +73,7 @@ pub(super) fn verdict(verdict: &Result<Verified, Refused>) {
     };
     counter!(names::VERIFIER_VERDICTS_TOTAL, "code" => code).increment(1);
     if let Err(why) = verdict {
-        tracing::debug!(target: LOG_TARGET, %why, "refused a JWT");
+        tracing::debug!(target: LOG_TARGET, %why, "rejected a JWT");
     }
 }
 
@@ -88,7 +88,7 @@ pub(super) fn listener() -> impl Fn(&Fact) + Send + Sync {
             tracing::info!(target: LOG_TARGET, %node, "following a node");
         }
         Fact::Lost { node, why } if following.swap(false, Ordering::Relaxed) => {
-            tracing::info!(target: LOG_TARGET, %node, %why, "lost the node; trying the next one")
+            tracing::info!(target: LOG_TARGET, %node, %why, "lost the connection to the node; trying the next one")
         }
         Fact::Lost { node, why } => {
             tracing::debug!(target: LOG_TARGET, %node, %why, "cannot follow a node")
@@ -109,7 +109,7 @@ fn note(fact: &Fact) {
             tracing::debug!(target: LOG_TARGET, count, index, lag_ms, "applied revocations");
         }
         Fact::Acknowledged { index } => {
-            tracing::debug!(target: LOG_TARGET, index, "a node accepted an acknowledgement")
+            tracing::debug!(target: LOG_TARGET, index, "a node accepted an acknowledgment")
         }
         Fact::KeysFetched { keys } => {
             tracing::debug!(target: LOG_TARGET, keys, "fetched the public keys")
@@ -125,28 +125,28 @@ fn note(fact: &Fact) {
             tracing::warn!(target: LOG_TARGET, "the verifier is stale: it may lack recent revocations")
         }
         Fact::KeyRefused { node, status } => {
-            tracing::warn!(target: LOG_TARGET, %node, status, "a node refuses the API key")
+            tracing::warn!(target: LOG_TARGET, %node, status, "a node rejected the API key")
         }
         Fact::KeysMissing => {
             tracing::warn!(target: LOG_TARGET, "no node returned usable public keys")
         }
         Fact::KeysUnusable { node, why } => {
-            tracing::warn!(target: LOG_TARGET, %node, %why, "refused the public keys of a node")
+            tracing::warn!(target: LOG_TARGET, %node, %why, "rejected the public keys from a node")
         }
         Fact::JwtRefused { why } => {
             tracing::warn!(
                 target: LOG_TARGET,
                 %why,
-                "refused a JWT; if this repeats, check --issuer, --audience and --node"
+                "rejected a JWT; if this repeats, check --issuer, --audience and --node"
             )
         }
         Fact::AnotherCluster => tracing::warn!(
             target: LOG_TARGET,
-            "the nodes belong to another cluster than before; forgot the revocations of the former one"
+            "the nodes now belong to a different cluster; discarded the previous cluster's revocations"
         ),
         Fact::Full => tracing::warn!(
             target: LOG_TARGET,
-            "the memory for revocations is full; the verifier is stale until there is room"
+            "the memory for revocations is full; the verifier is stale until space is available"
         ),
         Fact::Stopped => tracing::info!(target: LOG_TARGET, "stopped following the feed"),
         // The library may add facts that this release does not know.

@@ -154,7 +154,7 @@ async fn route(
         _ => {
             return Err(Problem::new(
                 Kind::NoRoute,
-                "a verifier has /verify, /forward-auth, /metrics, /livez and /readyz",
+                "a verifier serves only /verify, /forward-auth, /metrics, /livez and /readyz",
             ));
         }
     };

@@ -44,7 +44,7 @@ impl RecoveredLog {
             if promised
                 .is_some_and(|promised| promised.index == entry.at.index && promised != entry.at)
             {
-                let what = "is not the committed entry that the marker names";
+                let what = "is not the committed entry recorded in the marker";
                 return Err(db.damaged(format!("entry {expected} {what}")).into());
             }
             last = Some(entry.at);

@@ -270,7 +270,7 @@ impl LogWriter {
             shared.files.db.sync()?;
             shared.files.directory.upgrade_format(shared.files.store)?;
             self.resume_segments(FoundSegments::none())?;
-            tracing::info!(target: LOG_TARGET, "the data directory has the newest format now");
+            tracing::info!(target: LOG_TARGET, "the data directory was upgraded to the newest format");
         }
         Ok(appended)
     }

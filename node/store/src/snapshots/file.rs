@@ -341,7 +341,8 @@ fn read_header(reader: &mut impl Read) -> io::Result<(SnapshotMeta, u32)> {
     if crc != Some(crc32c::crc32c_append(crc32c::crc32c(&prefix[8..14]), &body)) {
         return Err(wrong("its header has a wrong checksum"));
     }
-    let meta = SnapshotMeta::decode(&body).ok_or_else(|| wrong("its header has a wrong layout"))?;
+    let meta =
+        SnapshotMeta::decode(&body).ok_or_else(|| wrong("its header has an invalid layout"))?;
     Ok((meta, crc32c::crc32c(&body)))
 }
 

@@ -33,7 +33,7 @@ pub(super) fn write(
     let (mut count, mut bytes, mut last) = (0, 0, Vec::new());
     rows(&mut |key, value| {
         if count > 0 && *key <= *last {
-            return Err(db.damaged("its rows do not come in key order"));
+            return Err(db.damaged("its rows are not in key order"));
         }
         key.clone_into(&mut last);
         (count, bytes) = (count + 1, bytes + row::stored_bytes(key, value.len()));

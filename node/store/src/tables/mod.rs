@@ -209,7 +209,7 @@ impl Tables {
         assert_eq!(backlog.awaited(), None, "the tables pass the log");
         tracing::warn!(
             target: LOG_TARGET,
-            "the disk has no room to compact the tables; the node writes them anew from memory"
+            "there is not enough disk space to compact the tables; the node is rewriting them from memory"
         );
         state
             .health

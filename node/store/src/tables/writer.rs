@@ -153,7 +153,7 @@ impl TableWriter {
             warn!(
                 target: LOG_TARGET,
                 bytes,
-                "the disk has no room for the changes of the tables, so they stay in the log; free some space"
+                "there is not enough disk space to update the tables, so the changes stay in the log; free some space"
             );
         }
         !self.lacks_room
@@ -170,7 +170,7 @@ impl TableWriter {
                 target: LOG_TARGET,
                 rows_bytes,
                 free = self.state.health.free_space(),
-                "the disk has no room to compact the tables, so they grow; free some space, or restart the node"
+                "there is not enough disk space to compact the tables, so they keep growing; free some space, or restart the node"
             );
         }
         has_room
@@ -191,7 +191,7 @@ impl TableWriter {
             Err(error @ StoreError::Damaged { .. }) => return Err(error),
             Err(StoreError::Closed) => {}
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "the node could not compact the tables, so they grow; it tries again")
+                warn!(target: LOG_TARGET, %error, "the node could not compact the tables, so they keep growing; it will retry")
             }
         }
         self.next_compaction = Deadline::after(COMPACTION_RETRY);

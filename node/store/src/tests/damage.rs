@@ -255,5 +255,5 @@ fn snapshot_with_a_gap_is_not_offered() {
     });
     flip(&home, 9);
     let refused = refusal(&home);
-    assert!(refused.contains("no whole snapshot"), "{refused}");
+    assert!(refused.contains("no intact snapshot"), "{refused}");
 }

@@ -117,7 +117,7 @@ fn restored_cluster_accepts_no_old_credential() {
             && said.contains(&format!("curfew serve --data-dir {}", text(&new))),
         "{said}"
     );
-    assert!(run_curfew(&restore, false).contains("already holds the data of a node"));
+    assert!(run_curfew(&restore, false).contains("already contains a node's data"));
     let node = serve(&new);
     let shop = shop_key
         .split_whitespace()

@@ -36,13 +36,13 @@ impl Cluster {
         let after_outage = time.outage().is_some();
         if !time.is_settled() && !after_outage {
             return Err(RecoveryBlocked::Passing(
-                "this node does not know the time of the cluster yet".to_owned(),
+                "this node does not know the cluster time yet".to_owned(),
             ));
         }
         let away_ms = time.offset_ms();
         if away_ms < -STEP_AWAY_MS {
             return Err(RecoveryBlocked::Lasting(format!(
-                "the time of the cluster is {} s ahead of this clock: correct this clock if it is wrong; if this clock is right, run `{SET_BACK_COMMAND}`, which ends every session",
+                "cluster time is {} s ahead of this clock: if this clock is wrong, correct it; if it is correct, run `{SET_BACK_COMMAND}`, which revokes every session",
                 away_ms.unsigned_abs() / 1000
             )));
         }
@@ -59,7 +59,7 @@ impl Cluster {
         let last_at = local.view.read().last_at();
         if Moment(local.clock.wall_ms()).ms_since(last_at) > STEP_MS {
             return Err(RecoveryBlocked::Passing(
-                "the cluster has not taken over this time yet".to_owned(),
+                "the cluster has not adopted this time yet".to_owned(),
             ));
         }
         Ok(Some(away_ms))
@@ -168,7 +168,7 @@ fn majority_agrees(members: usize, ahead_ms: &[i64]) -> Result<(), RecoveryBlock
         .map(|ahead| format!("{} s", ahead / 1000))
         .collect();
     Err(RecoveryBlocked::Lasting(format!(
-        "only {} of {members} members show the time of this machine, others are ahead of it by {}: correct the clocks of all machines first",
+        "only {} of {members} members agree with this machine's clock, and the others are ahead of it by {}: correct the clocks of all machines first",
         agreeing.len(),
         differences.join(" and ")
     )))

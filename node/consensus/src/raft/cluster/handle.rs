@@ -590,7 +590,7 @@ impl Cluster {
         if self.is_leader()
             && let Err(error) = self.transfer(None).await
         {
-            tracing::info!(reason = %error, "the leadership was not transferred");
+            tracing::info!(reason = %error, "leadership transfer failed");
         }
     }
 
@@ -611,7 +611,7 @@ impl Cluster {
                 curfew_platform::clock::wait::timeout(LAST_CHECKPOINT_WAIT, tables.sync()).await
             else {
                 tracing::warn!(
-                    "the tables are not up to date yet; the next start takes the rest from the log"
+                    "the tables are not fully up to date; the remaining entries will be replayed from the log at the next start"
                 );
                 return Ok(());
             };

@@ -74,9 +74,9 @@ fn warn_of_unheard(local: &Local, intervals: &mut BTreeMap<NodeId, u32>) {
         *intervals = intervals.saturating_add(1);
         if *intervals >= UNHEARD_INTERVALS {
             let reason = format!(
-                "this node has never heard node {id} at {address}, which may run an earlier release"
+                "this node has never heard from node {id} at {address}, which may be running an earlier release"
             );
-            let what = "if this node leads, the audit log and invitations wait; start that member, or remove it";
+            let what = "if this node is the leader, audit log entries and invitations are on hold; start that member or remove it";
             local.warn_of_peer(&address, &reason, what);
         }
     }

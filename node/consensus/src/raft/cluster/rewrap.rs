@@ -40,7 +40,7 @@ pub enum RewrapError {
         nodes: Lacking,
     },
     /// Some nodes would go on encrypting with another secret.
-    #[error("cluster secret {secret} is not the first one of {}: put it first in the settings there, restart {}, then try again", .nodes.names(), .nodes.them())]
+    #[error("cluster secret {secret} is not the first secret on {}: put it first in the settings there, restart {}, then try again", .nodes.names(), .nodes.them())]
     NotFirst {
         /// The id of the secret.
         secret: String,
@@ -286,7 +286,7 @@ mod tests {
         .to_string();
         assert_eq!(
             refused,
-            "cluster secret 0202020202020202 is not the first one of node 2: put it first in the settings there, restart it, then try again"
+            "cluster secret 0202020202020202 is not the first secret on node 2: put it first in the settings there, restart it, then try again"
         );
     }
 

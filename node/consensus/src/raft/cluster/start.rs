@@ -102,7 +102,9 @@ impl Cluster {
         let calls = Arc::new(Calls::new(local.clone()));
         let (machine, applied, member_history) = state_machine(&local, recovered, listener)?;
         match local.contradiction.why() {
-            Some(reason) => tracing::error!(reason, "this node does not take part in the cluster"),
+            Some(reason) => {
+                tracing::error!(reason, "this node is not participating in the cluster")
+            }
             None => start_engine(&local, &calls, machine).await?,
         }
         let core = Arc::new(ClusterCore::start(
@@ -242,7 +244,7 @@ async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
         }
         if member == id && store != disk {
             return Err(format!(
-                "the cluster knows node {id} with store {store}, but this data directory has store {disk}: start the node with its own data directory"
+                "the cluster has node {id} registered with store {store}, but this data directory contains store {disk}: start the node with its own data directory"
             ));
         }
     }

@@ -12,9 +12,10 @@ use std::ops::Range;
 pub enum RecoveryRefusal {
     /// The tables or a snapshot contain the entry.
     #[error(
-        "this node has applied entry {index}: its tables or its snapshot reach entry {applied}. If this \
-         command has finished here before, start the node. Otherwise acknowledged writes would be lost: take \
-         the index from the last log line of a node that failed"
+        "this node has applied entry {index}: its tables or its snapshot extend to entry \
+         {applied}. If this command has already completed on this node, start the node. \
+         Otherwise, acknowledged writes would be lost: use the index from the last log line of a \
+         node that failed"
     )]
     Applied {
         /// The entry.
@@ -24,7 +25,7 @@ pub enum RecoveryRefusal {
     },
     /// The log ends before the entry.
     #[error(
-        "the log of this node has no entry {index}: it ends at entry {last}. Use a node whose last log line names that entry"
+        "this node's log has no entry {index}: it ends at entry {last}. Use a node whose last log line reports that entry"
     )]
     NotInLog {
         /// The entry.
@@ -34,8 +35,8 @@ pub enum RecoveryRefusal {
     },
     /// The node does not know that the entry is committed.
     #[error(
-        "this node does not know that entry {index} is committed, so its log may lack acknowledged writes. Use a \
-         node whose last log line names that entry at each start"
+        "this node does not know that entry {index} is committed, so its log may lack \
+         acknowledged writes. Use a node whose last log line reports that entry on every start"
     )]
     NotCommitted {
         /// The entry.
@@ -43,8 +44,8 @@ pub enum RecoveryRefusal {
     },
     /// The entry does not fail.
     #[error(
-        "this release can apply entry {index}, so a member may have acknowledged it. Start the nodes with this \
-         release, or take the index from the last log line of a node that failed"
+        "this release can apply entry {index}, so a member may have acknowledged it. Start the \
+         nodes with this release, or use the index from the last log line of a node that failed"
     )]
     Applies {
         /// The entry.

@@ -250,7 +250,7 @@ impl RaftStateMachine<Engine> for StateMachine {
             tracing::warn!(
                 needed,
                 free = self.disk.free_space(),
-                "the disk has no room for a snapshot, so the log grows; free some space"
+                "there is not enough disk space for a snapshot, so the log keeps growing; free some space"
             );
             return None;
         }
@@ -375,7 +375,7 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             // openraft would stop on this error, although no acknowledged write depends on a
             // snapshot. So return the older snapshot, which means that there is no new one.
             (Err(error), Some(older)) => {
-                tracing::error!(%error, "the node could not build a snapshot, so the log grows");
+                tracing::error!(%error, "the node could not build a snapshot, so the log keeps growing");
                 return open_snapshot(older);
             }
             (Err(error), None) => return Err(io_error(error)),

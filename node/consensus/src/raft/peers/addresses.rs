@@ -90,11 +90,11 @@ pub(crate) fn advice(advertised: &str, member: &str, setting: &str) -> String {
     let (host, port) = parts(advertised);
     match address_towards(member).filter(|own| !own.is_loopback() && Some(*own) != ip(host)) {
         Some(own) => format!(
-            "start this node with its right address in {setting}, such as {}",
+            "start this node with its correct address in {setting}, such as {}",
             with_port(own, port)
         ),
         None => format!(
-            "open port {port} between the machines, or start this node with its right address in {setting}"
+            "open port {port} between the machines, or start this node with its correct address in {setting}"
         ),
     }
 }

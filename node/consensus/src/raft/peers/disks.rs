@@ -75,8 +75,8 @@ impl Disks {
             .collect();
         (!accusers.is_empty()).then(|| {
             format!(
-                "node {me} has an older disk than {} remembers, as if it was put back from a copy. If all disks were put back, start all nodes. \
-                 Else {}",
+                "node {me} has an older disk than {} remembers, as if it had been restored from \
+                 a copy. If all disks were restored, start all nodes. Otherwise, {}",
                 accusers.join(" and "),
                 replace(me)
             )
@@ -109,7 +109,7 @@ impl Disks {
             DiskVerdict::RestoredTogether => {
                 tracing::warn!(
                     peer,
-                    "most disks were put back from copies; the cluster goes on from the newest one"
+                    "most disks were restored from copies; the cluster continues from the newest one"
                 );
                 Ok(true)
             }

@@ -55,9 +55,11 @@ impl FormerCluster {
             && own != other
         {
             let why = format!(
-                "node {} runs in cluster {other}, and this node in cluster {own}; stop the nodes of the old cluster. \
-                 After a restore or a recovery, the old one has the lower log index. If the old one was healthy, the new one \
-                 may lack its revocations: read \"Undo a recovery\" in docs/run/failed-entry.md before you empty a disk",
+                "node {} is running in cluster {other}, but this node is in cluster {own}; stop \
+                 the nodes of the old cluster. After a restore or a recovery, the old cluster is \
+                 the one with the lower log index. If the old cluster was healthy, the new one \
+                 may lack its revocations: read \"Undo a recovery\" in docs/run/failed-entry.md \
+                 before you erase a disk",
                 theirs.node_id
             );
             *lock(&self.meeting) = Some((now, why));

@@ -307,7 +307,7 @@ impl RaftNetworkV2<Engine> for PeerClient {
                 Ok(AppendEntriesResponse::HigherVote(vote))
             }
             Some(Err(error)) => Err(error),
-            None => Err(unreachable(&"no answer")),
+            None => Err(unreachable(&"no response")),
         }
     }
 
@@ -466,7 +466,7 @@ impl PeerClient {
         // put back from an older copy.
         if self.local.disks.went_back() {
             return Err(unreachable(
-                &"another member has a newer disk, and must lead",
+                &"another member has a newer disk and must become the leader",
             ));
         }
         match answered {

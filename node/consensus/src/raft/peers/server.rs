@@ -119,10 +119,14 @@ async fn admit<H: Handler>(server: Arc<PeerServer<H>>, places: Arc<Semaphore>, s
     };
     let Ok(place) = places.try_acquire_owned() else {
         count_closed("full", 1);
-        let what = "a peer connection was closed because there are too many; raise the limit of open files";
+        let what =
+            "a peer connection was closed because there are too many; raise the open file limit";
         return server.local.warn_of_peer(
             "",
-            &format!("node {} has opened another one", proven.hello.node_id),
+            &format!(
+                "node {} opened an additional connection",
+                proven.hello.node_id
+            ),
             what,
         );
     };

@@ -59,7 +59,7 @@ impl Drafts {
         let is_news = export.api_keys.is_some() || !has_same_policy || step.ends_sessions();
         if is_news {
             serde_json::to_writer(&mut draft.lines, &step)
-                .expect("texts and numbers always serialise");
+                .expect("strings and numbers always serialize");
             draft.lines.push(b'\n');
         }
         while self.waiting.len() > 1

@@ -91,7 +91,7 @@ impl RecoverClockRequest {
         };
         parse(data_dir, &text)
             .map(Some)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is wrong"))
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is invalid"))
     }
 
     /// Answers the request and removes it. `Ok` says what was done, `Err` why the node refused.
@@ -228,7 +228,7 @@ impl ClockRequests {
                 tracing::warn!(
                     target: LOG_TARGET,
                     reason = %why,
-                    "the request of `curfew recover clock` is not done yet; the node tries again"
+                    "the `curfew recover clock` request has not completed yet; the node will retry"
                 );
                 said = why;
             }
@@ -255,19 +255,19 @@ impl ClockRequests {
             Err(RecoveryBlocked::Lasting(why)) => Err(why),
             Err(RecoveryBlocked::Passing(why)) if self.may_try_again(&request) => return Err(why),
             Err(RecoveryBlocked::Passing(why)) => Err(format!(
-                "{why}. The node does not try again, but a change that it has already proposed can still take effect. See that most members run and have the right time, then repeat the command"
+                "{why}. The node will not retry, but a change that it has already proposed can still take effect. Check that a majority of the members are running and have the correct time, then repeat the command"
             )),
         };
         if let Err(why) = &answer {
             tracing::warn!(
                 target: LOG_TARGET,
                 reason = %why,
-                "the node refused the request of `curfew recover clock`"
+                "the node rejected the `curfew recover clock` request"
             );
         }
         request
             .answer(&answer)
-            .map_err(|error| format!("the answer cannot be written: {error}"))
+            .map_err(|error| format!("the response cannot be written: {error}"))
     }
 
     fn may_try_again(&mut self, request: &RecoverClockRequest) -> bool {
@@ -291,7 +291,7 @@ impl ClockRequests {
         }
         if wall_ms < WALL_FLOOR_MS {
             return Err(format!(
-                "the clock of this machine shows {wall}, before this release was built: set it right first"
+                "this machine's clock shows {wall}, which is before this release was built: correct the clock first"
             ));
         }
         Ok(())
@@ -374,7 +374,7 @@ impl ClockRequests {
             Ok(done) => match done.outcome {
                 Outcome::Refused(Refusal::ClockIsSound(at)) => Err(nothing_to_repair(at, to)),
                 Outcome::Refused(refusal) => Err(RecoveryBlocked::Lasting(format!(
-                    "the cluster refused the command: {refusal:?}"
+                    "the cluster rejected the command: {refusal:?}"
                 ))),
                 _ => {
                     tracing::warn!(
@@ -395,7 +395,7 @@ impl ClockRequests {
 
 fn nothing_to_repair(last_at: Moment, wall: Moment) -> RecoveryBlocked {
     let ahead = format!(
-        "the last entry of the cluster ({last_at}) is not more than {} s ahead of this clock ({wall})",
+        "the cluster's last log entry ({last_at}) is not more than {} s ahead of this clock ({wall})",
         STEP_MS / 1000
     );
     RecoveryBlocked::Lasting(format!(

@@ -99,7 +99,7 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
     undo_interrupted(data_dir)?;
     if !belongs_to_cluster(data_dir) {
         return Err(refuse(
-            "has no data of a cluster; --data-dir or --config names the data of the surviving node",
+            "contains no cluster data; use --data-dir or --config to specify the data directory of the surviving node",
         ));
     }
     let opened = Store::open(&store_settings(config), dice::store_uuid())?;
@@ -116,13 +116,13 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
         .find(|(_, member)| member.store_uuid == own)
     else {
         return Err(refuse(
-            "is not the data of a present member: the node was removed, or had not joined completely",
+            "does not belong to a current member: the node was removed or had not finished joining",
         ));
     };
     let (node_id, last) = (*node_id, survivor.last);
     if node_id != config.node.id {
         return Err(refuse(&format!(
-            "is the data of node {node_id}, but node.id is {}: use the settings of that node",
+            "contains the data of node {node_id}, but node.id is {}: use the settings of that node",
             config.node.id
         )));
     }
@@ -134,7 +134,7 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
         .collect();
     if others.is_empty() && plan.before.is_none() {
         return Err(refuse(
-            "is the data of a cluster with a single node, which needs no other: start the node",
+            "belongs to a cluster with a single node, which does not need quorum recovery: start the node",
         ));
     }
     let mut replaces = opened.history.read().replaces;
@@ -166,7 +166,7 @@ pub fn recover_quorum(
         now if now.last == remains.last => now,
         _ => {
             return Err(BootError::Restore(format!(
-                "the node in {} has run since you were asked; run this command again",
+                "the node in {} has run since the confirmation prompt was shown; run this command again",
                 data_dir.display()
             )));
         }

@@ -57,7 +57,7 @@ impl ResetRootRequest {
             return Ok(None);
         };
         let key = parse(text.trim())
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is wrong"))?;
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is invalid"))?;
         Ok(Some(Self { path, key }))
     }
 
@@ -101,7 +101,7 @@ pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
             tracing::warn!(
                 target: LOG_TARGET,
                 reason = %why,
-                "the request of `curfew api-keys reset-root` is not done yet; the node tries again"
+                "the `curfew api-keys reset-root` request has not completed yet; the node will retry"
             );
             said = why;
         }

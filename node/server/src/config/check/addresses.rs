@@ -115,7 +115,7 @@ impl ConfigCheck<'_> {
         let Some(redis_listen) = redis.listen else {
             return self.refuse(
                 "redis.listen",
-                "must be set together with sentinel.listen: the Sentinel sends clients there"
+                "must be set together with sentinel.listen: the Sentinel directs clients to that address"
                     .to_owned(),
             );
         };
@@ -135,7 +135,7 @@ impl ConfigCheck<'_> {
             if address.is_unspecified()
                 || advertise.is_none() && address.is_loopback() && !listen.is_loopback()
             {
-                self.refuse(key, format!("must be an address of this machine for clients: the Sentinel would send them to {address}"));
+                self.refuse(key, format!("must be an address at which clients can reach this machine: the Sentinel would send them to {address}"));
             }
         }
         let is_name =
@@ -229,7 +229,7 @@ impl ConfigCheck<'_> {
             self.refuse(
                 "cluster.peers",
                 format!(
-                    "names {} members, at most {MEMBERS_MAX} are allowed",
+                    "lists {} members, but at most {MEMBERS_MAX} are allowed",
                     peers.len()
                 ),
             );
@@ -241,7 +241,7 @@ impl ConfigCheck<'_> {
                 self.refuse(
                     "cluster.peers",
                     format!(
-                        "id {} is zero or named twice: every member needs its own id, from 1",
+                        "id {} is zero or listed twice: every member needs a unique id of 1 or higher",
                         member.id
                     ),
                 );
@@ -253,7 +253,7 @@ impl ConfigCheck<'_> {
                 if !addresses.insert(address) {
                     self.refuse(
                         "cluster.peers",
-                        format!("{address} is named twice: every listener needs its own address"),
+                        format!("{address} is listed twice: every listener needs its own address"),
                     );
                 }
             }
@@ -272,7 +272,7 @@ impl ConfigCheck<'_> {
             self.refuse(
                 "cluster.peers",
                 format!(
-                    "names the members {} but not this node, whose node.id is {}: add this node, or correct node.id",
+                    "lists the members {} but not this node, whose node.id is {}: add this node, or correct node.id",
                     ids.join(", "),
                     config.node.id
                 ),
@@ -298,7 +298,7 @@ impl ConfigCheck<'_> {
             self.refuse(
                 "cluster.join",
                 format!(
-                    "names {} addresses, at most {MEMBERS_MAX} are allowed",
+                    "lists {} addresses, but at most {MEMBERS_MAX} are allowed",
                     cluster.join.len()
                 ),
             );
@@ -314,7 +314,7 @@ impl ConfigCheck<'_> {
             self.refuse(
                 "cluster.join",
                 format!(
-                    "names this node's own address, {}: name other members only",
+                    "includes this node's own address, {}: list other members only",
                     config.peer_address()
                 ),
             );

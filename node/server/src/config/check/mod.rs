@@ -67,7 +67,7 @@ impl ConfigCheck<'_> {
             0..=300,
         );
         if config.node.data_dir.as_os_str().is_empty() {
-            self.refuse("node.data_dir", "must name a directory");
+            self.refuse("node.data_dir", "must specify a directory");
         }
     }
 

@@ -194,11 +194,11 @@ fn members_are_told_apart() {
         three(config);
         config.node.id = 4;
     });
-    assert_refused("id 2 is zero or named twice", |config| {
+    assert_refused("id 2 is zero or listed twice", |config| {
         three(config);
         config.cluster.peers[2].id = 2;
     });
-    assert_refused("127.0.0.1:7412 is named twice", |config| {
+    assert_refused("127.0.0.1:7412 is listed twice", |config| {
         three(config);
         config.cluster.peers[2].peer = config.cluster.peers[0].peer.clone();
     });

@@ -126,8 +126,9 @@ impl Config {
         let host = issuer.strip_prefix("http://")?.split('/').next()?;
         advertised(host).ok().filter(NodeAddress::is_loopback)?;
         Some(format!(
-            "the issuer of the JWTs is {issuer}, but clients reach `api` with HTTPS, and other machines find no public keys there: \
-             {remedy} with the https URL of `api`, then give each application the new CURFEW_ISSUER"
+            "the JWT issuer is {issuer}, but clients reach `api` over HTTPS, so other machines \
+             cannot fetch the public keys from the issuer: {remedy} with the https URL of `api`, \
+             then give each application the new CURFEW_ISSUER"
         ))
     }
 
@@ -183,7 +184,7 @@ impl Config {
                 refuse(
                     key,
                     format!(
-                        "is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the value of the cluster, or remove the setting"
+                        "is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the cluster's value, or remove the setting"
                     ),
                 );
             }

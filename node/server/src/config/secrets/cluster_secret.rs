@@ -54,14 +54,15 @@ fn combine_versions(bare: BareSecrets, released: Vec<String>) -> (Vec<String>, O
         return (
             released,
             Some(format!(
-                "has {} around the secrets. The node reads that as part of the secrets, as earlier releases did",
+                "has {} around the secrets. The node treats that as part of the secrets, as earlier releases did",
                 bare.removed
             )),
         );
     }
     let warning = format!(
-        "has {} around a secret. Earlier releases read that as part of the secret, so the node uses both forms. To end this: when all nodes \
-         run this release, run `curfew secret rewrap`, wait an hour, then save the bare secret on all nodes",
+        "has {} around a secret. Earlier releases treated that as part of the secret, so the \
+         node uses both forms. To fix this, once all nodes run this release, run `curfew secret \
+         rewrap`, wait an hour, then save the bare secret on all nodes",
         bare.removed
     );
     (
@@ -167,14 +168,14 @@ fn describe(wrong: &SecretFault, text: &str, secrets: &[String]) -> String {
             .map_or_else(String::new, |at| format!("line {}: ", line_at(text, at)))
     };
     match wrong {
-        SecretFault::None => format!("holds no secret: {REMEDY}"),
+        SecretFault::None => format!("contains no secret: {REMEDY}"),
         SecretFault::TooMany => format!(
-            "holds {} words, but at most {SECRETS_MAX} secrets are allowed: {REMEDY}",
+            "contains {} words, but at most {SECRETS_MAX} secrets are allowed: {REMEDY}",
             secrets.len()
         ),
         SecretFault::Short(short) if is_cut_into_lines(secrets) => {
             format!(
-                "{}one secret was cut into lines, and each line would count as a separate secret: {REMEDY}, on one line",
+                "{}one secret was split across lines, and each line would count as a separate secret: {REMEDY}, on one line",
                 line(short)
             )
         }
@@ -186,7 +187,7 @@ fn describe(wrong: &SecretFault, text: &str, secrets: &[String]) -> String {
             )
         }
         SecretFault::Twice(secret) => {
-            format!("{}holds the same secret twice: remove one", line(secret))
+            format!("{}contains the same secret twice: remove one", line(secret))
         }
     }
 }
@@ -195,13 +196,14 @@ fn describe(wrong: &SecretFault, text: &str, secrets: &[String]) -> String {
 fn warning(secrets: &[String]) -> Option<String> {
     if is_cut_into_lines(secrets) {
         return Some(format!(
-            "holds {} secrets, one per line, and the first one encrypts. If one secret was cut into lines, it works only while every node has the \
-             same lines; `curfew secret new` creates a secret on one line",
+            "contains {} secrets, one per line, and the first one is used for encryption. If one \
+             secret was split across lines, it works only as long as every node has the same \
+             lines; `curfew secret new` creates a secret on one line",
             secrets.len()
         ));
     }
     let beyond_ascii = secrets.iter().any(|secret| !secret.is_ascii());
-    beyond_ascii.then(|| format!("holds non-ASCII characters, which programs save in different ways, but every node needs the same bytes: {REMEDY}"))
+    beyond_ascii.then(|| format!("contains non-ASCII characters, which programs encode in different ways, but every node needs the same bytes: {REMEDY}"))
 }
 
 /// Whether this looks like base64 that `openssl` or `base64` wrapped: lines of equal length, and a
@@ -316,15 +318,18 @@ mod tests {
     fn unusable_secrets_are_refused_with_line_and_remedy() {
         let line = "A".repeat(64);
         for (text, needles) in [
-            (String::new(), &["holds no secret", "curfew secret new"][..]),
-            (" \r\n\"\"\n".to_owned(), &["holds no secret"]),
+            (
+                String::new(),
+                &["contains no secret", "curfew secret new"][..],
+            ),
+            (" \r\n\"\"\n".to_owned(), &["contains no secret"]),
             (
                 format!("{ONE}\ntoo-short\n"),
                 &["line 2", "at least 32", "has 9", "curfew secret new"],
             ),
             (
                 format!("{line}\nQUJD\n"),
-                &["line 2", "cut into lines", "curfew secret new"],
+                &["line 2", "split across lines", "curfew secret new"],
             ),
             (format!("{ONE}\n{TWO}\n{ONE}\n"), &["line 3", "twice"]),
             ("x ".repeat(9), &["9 words", "at most 8"]),
@@ -349,7 +354,7 @@ mod tests {
         let (first, second) = ("Kg".repeat(32), "bg".repeat(32));
         let read = read(format!("{first}\n{second}\n").as_bytes()).unwrap();
         assert_eq!(read.secrets, [Secret::new(first), Secret::new(second)]);
-        assert!(read.warning.unwrap().contains("cut into lines"));
+        assert!(read.warning.unwrap().contains("split across lines"));
     }
 
     proptest! {

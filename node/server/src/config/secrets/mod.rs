@@ -94,8 +94,10 @@ impl Config {
                 return Ok((Vec::new(), None));
             }
             let message = format!(
-                "a cluster of several nodes needs a cluster secret, the same on all nodes: set this to the path of its file, or set \
-                 {CLUSTER_SECRET_VARIABLE}. If the cluster exists, copy the secret of a member. For a new cluster, run `curfew secret new --out FILE`"
+                "a multi-node cluster needs a cluster secret that is the same on all nodes: set \
+                 this to the path of the secret file, or set {CLUSTER_SECRET_VARIABLE}. For an \
+                 existing cluster, copy the secret from a member. For a new cluster, run `curfew \
+                 secret new --out FILE`"
             );
             return Err(SettingProblem {
                 key: key.to_owned(),
@@ -131,13 +133,13 @@ impl Config {
         if !(ROOT_KEY_MIN_CHARS..=ROOT_KEY_MAX_CHARS).contains(&read.key.len())
             || !is_visible(&read.key)
         {
-            return Err(found.problem(key, format!("must hold one API key of {ROOT_KEY_MIN_CHARS} to {ROOT_KEY_MAX_CHARS} visible ASCII characters")));
+            return Err(found.problem(key, format!("must contain one API key of {ROOT_KEY_MIN_CHARS} to {ROOT_KEY_MAX_CHARS} visible ASCII characters")));
         }
         let doubt = read.surrounded_by.map(|what| {
             found.problem(
                 key,
                 format!(
-                    "has {what} around the root API key. The node reads that as part of the key, and forms no new cluster with it: save the key alone"
+                    "has {what} around the root API key. The node treats that as part of the key and will not form a new cluster with it: save only the key"
                 ),
             )
         });
@@ -344,7 +346,7 @@ mod tests {
         for (text, mode, needle) in [
             (ONE, 0o644, "mode 0644"),
             ("short", 0o600, "at least 32"),
-            ("", 0o600, "holds no secret"),
+            ("", 0o600, "contains no secret"),
         ] {
             bench.config.cluster.secret_file = Some(bench.file("named", text, mode));
             let refusal = bench.secrets(&[]).unwrap_err();

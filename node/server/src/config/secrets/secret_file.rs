@@ -14,8 +14,9 @@ pub(crate) enum SecretFileError {
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
     #[error(
-        "is accessible to other users (mode {0:04o}): run chmod 0600 on it. A secret that Kubernetes mounts needs defaultMode: 0400 on its \
-         volume and fsGroup in the securityContext of the pod; a secret that Docker mounts needs uid and mode: 0400"
+        "is accessible to other users (mode {0:04o}): run chmod 0600 on it. A secret mounted by \
+         Kubernetes needs defaultMode: 0400 on its volume and fsGroup in the pod's \
+         securityContext; a secret mounted by Docker needs uid and mode: 0400"
     )]
     Open(u32),
     #[error("is not a file")]

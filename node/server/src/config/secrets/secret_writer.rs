@@ -54,7 +54,7 @@ impl SecretWriter {
             usize::try_from(found.len().min(SECRET_FILE_MAX_BYTES + 1)).unwrap_or(usize::MAX);
         if present_bytes as u64 > SECRET_FILE_MAX_BYTES {
             return Err(io::Error::other(format!(
-                "the file is larger than {SECRET_FILE_MAX_BYTES} bytes, so it holds more than a secret"
+                "the file is larger than {SECRET_FILE_MAX_BYTES} bytes, so it contains more than a secret"
             )));
         }
         let open = || OpenOptions::new().write(true).open(path);

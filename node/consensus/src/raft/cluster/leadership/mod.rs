@@ -71,7 +71,7 @@ pub(crate) enum Unfit {
     /// The leader's disk decides whether a session can start.
     #[error("the disk is full")]
     FullDisk,
-    #[error("the node does not answer")]
+    #[error("the node does not respond")]
     NoAnswer,
 }
 
@@ -144,7 +144,7 @@ impl Leadership {
                 .await
                 .filter(|(fault, _)| fault.is_none())?;
             *last = Some(now);
-            tracing::info!(to, "transferring the leadership to a better place");
+            tracing::info!(to, "transferring the leadership to a better-placed node");
             return Some(to);
         };
         // Among members with the same fault, the leadership would move in circles.

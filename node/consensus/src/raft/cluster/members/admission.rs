@@ -291,7 +291,7 @@ impl InvitedLearners {
                 tracing::warn!(
                     target: LOG_TARGET,
                     node = id,
-                    "the cluster removes a node that joined by invitation, because it has replicated nothing for 5 minutes; let it join again"
+                    "removing a node that joined by invitation because it has not replicated anything for 5 minutes; join it to the cluster again"
                 );
                 self.progress.0.remove(id);
                 return report(self.membership.remove(*id).await);
@@ -300,7 +300,7 @@ impl InvitedLearners {
         match next_step(voters.len(), &learners) {
             AdmissionStep::None => {}
             AdmissionStep::Promote(ready) => {
-                tracing::info!(target: LOG_TARGET, nodes = ?ready, "new nodes have caught up, and get their votes");
+                tracing::info!(target: LOG_TARGET, nodes = ?ready, "new nodes have caught up and are being promoted to voters");
                 report(
                     self.membership
                         .write(ChangeMembers::AddVoterIds(ready), true)
@@ -311,7 +311,7 @@ impl InvitedLearners {
                 tracing::info!(
                     target: LOG_TARGET,
                     node = id,
-                    "a new node has caught up; it gets its vote together with a third node"
+                    "a new node has caught up; it will be promoted to voter together with a third node"
                 );
                 let Some((_, member)) = invited.into_iter().find(|(invited, _)| *invited == id)
                 else {

@@ -113,7 +113,7 @@ impl Announcer {
             .map(|(id, address)| format!("node {id} at {address}"))
             .collect();
         Some(format!(
-            "no other member answers ({}): start them. If their addresses have changed, start this node with --members and the new address of one",
+            "no other member responds ({}): start them. If their addresses have changed, start this node with --members and the new address of any member",
             others.join(", ")
         ))
     }
@@ -244,7 +244,7 @@ impl Announcer {
             && let Some(reason) = self.silence()
         {
             self.local
-                .warn_of_peer("", &reason, "this node does not find its cluster");
+                .warn_of_peer("", &reason, "this node cannot find its cluster");
         }
     }
 
@@ -265,7 +265,7 @@ impl Announcer {
                     tracing::info!(
                         target: LOG_TARGET,
                         address = own,
-                        "the cluster reaches this node at its address"
+                        "the cluster can reach this node at its address"
                     );
                 }
                 *progress = AnnounceProgress {

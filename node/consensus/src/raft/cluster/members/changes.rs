@@ -72,7 +72,7 @@ impl Changes {
             return;
         };
         if let Err(error) = self.leadership.transfer(Some(to)).await {
-            tracing::warn!(target: LOG_TARGET, to, %error, "the leadership was not transferred");
+            tracing::warn!(target: LOG_TARGET, to, %error, "leadership transfer failed");
         }
     }
 }

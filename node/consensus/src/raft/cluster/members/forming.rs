@@ -149,7 +149,7 @@ async fn try_form(local: &Local) -> Result<(), InitError> {
             return Err(InitError::NotYet(why));
         }
         return Err(InitError::NotYet(format!(
-            "this node joins: add it as node {} with peer address {} and store {}; {}",
+            "this node is waiting to join: add it as node {} with peer address {} and store {}; {}",
             settings.node_id,
             settings.advertised.peer,
             local.store_uuid(),
@@ -162,8 +162,9 @@ async fn try_form(local: &Local) -> Result<(), InitError> {
         .filter(|_| settings.forms_alone())
     {
         return Err(InitError::NotYet(format!(
-            "node {node_id} of cluster {cluster} connects to this node as to a member, but the data directory is empty: if its volume is not \
-             mounted, mount it and start the node again. If the data is lost, stop the node, and run `curfew join` with a new invitation"
+            "node {node_id} of cluster {cluster} treats this node as a member, but the data \
+             directory is empty: if its volume is not mounted, mount it and restart the node. If \
+             the data is lost, stop the node and run `curfew join` with a new invitation"
         )));
     }
     let peers = check_peers(local).await?;
@@ -197,7 +198,7 @@ async fn try_form(local: &Local) -> Result<(), InitError> {
     {
         let hello = peers
             .get(&peer.node_id)
-            .ok_or_else(|| InitError::NotYet(format!("node {} did not answer", peer.node_id)))?;
+            .ok_or_else(|| InitError::NotYet(format!("node {} did not respond", peer.node_id)))?;
         let (store_uuid, key) = (hello.store_uuid, Some(hello.key));
         members.insert(
             peer.node_id,
@@ -225,7 +226,8 @@ async fn members_response(local: &Local) -> Option<String> {
                     .contains(&(local.node_id(), local.store_uuid())) =>
             {
                 return Some(
-                    "the cluster has admitted this node, which now waits for the log".to_owned(),
+                    "the cluster has admitted this node, which is now waiting for the log"
+                        .to_owned(),
                 );
             }
             Ok(_) => return None,
@@ -276,7 +278,7 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
                 String::new()
             };
             InitError::NotYet(format!(
-                "node {id} at {} did not answer: {error}{advice}",
+                "node {id} at {} did not respond: {error}{advice}",
                 peer.peer
             ))
         });
@@ -286,7 +288,7 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
             .contains(&(local.node_id(), local.store_uuid()))
         {
             return Err(InitError::NotYet(format!(
-                "node {id} has formed the cluster with this node, which now waits for the log"
+                "node {id} has formed the cluster with this node, which is now waiting for the log"
             )));
         }
         if !hello.empty {
@@ -298,7 +300,7 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
         let first = local.secret.first_id();
         if !hello.secret_ids.contains(&first) {
             let why = format!(
-                "node {id} lacks cluster secret {}, under which this node would wrap the signing keys",
+                "node {id} lacks cluster secret {}, which this node would use to encrypt the signing keys",
                 hex(&first)
             );
             return Err(InitError::NotYet(why));
@@ -316,7 +318,7 @@ fn advice_for_other_cluster(local: &Local, hello: &Hello) -> String {
     match hello.cluster {
         Some(cluster) if !hello.members.is_empty() => {
             format!(
-                ": it belongs to cluster {cluster}, which does not have this node; {}",
+                ": it belongs to cluster {cluster}, which does not include this node; {}",
                 advice(local)
             )
         }
@@ -344,7 +346,7 @@ fn difference(id: NodeId, own: &[(NodeId, String)], theirs: &[(NodeId, String)])
         }
     };
     format!(
-        "node {id} has another list of peers: it lacks {} and has instead {}",
+        "node {id} has a different list of peers: it lacks {} and instead has {}",
         or_nothing(missing),
         or_nothing(extra)
     )
@@ -482,7 +484,7 @@ mod tests {
         let theirs = [(1, "a:1".to_owned()), (2, "b:9".to_owned())];
         assert_eq!(
             difference(2, &own, &theirs),
-            "node 2 has another list of peers: it lacks 2=b:2 and has instead 2=b:9"
+            "node 2 has a different list of peers: it lacks 2=b:2 and instead has 2=b:9"
         );
     }
 }

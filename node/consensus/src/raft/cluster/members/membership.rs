@@ -363,7 +363,7 @@ impl Membership {
                 target: LOG_TARGET,
                 node = id,
                 peer = new.peer,
-                "a new node takes the place of a member that had its address and does not answer"
+                "a new node is replacing an unresponsive member that had the same address"
             );
             self.remove(id).await?;
         }
@@ -415,10 +415,10 @@ impl Membership {
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
         match self.write_step(change, false, [turn]).await {
             Ok(index) => {
-                tracing::info!(target: LOG_TARGET, index, ?voters, "finished a change of the membership")
+                tracing::info!(target: LOG_TARGET, index, ?voters, "finished a membership change")
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "a change of the membership is not finished yet")
+                tracing::debug!(target: LOG_TARGET, %error, "a membership change has not finished yet")
             }
         }
     }
@@ -493,10 +493,10 @@ impl Membership {
             Ok(_) => tracing::info!(
                 target: LOG_TARGET,
                 level,
-                "all members know a newer format level; the cluster uses it from now on"
+                "all members support a newer format level; the cluster uses it from now on"
             ),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "the format level was not raised; the leader tries again")
+                tracing::debug!(target: LOG_TARGET, %error, "the format level was not raised; the leader will retry")
             }
         }
     }

@@ -56,20 +56,20 @@ impl ToleranceLog {
             tracing::info!(
                 target: LOG_TARGET,
                 failure_tolerance = now,
-                "more machines may fail before the cluster stops"
+                "the cluster can now tolerate more node failures"
             );
         } else if let Some(first) = silent.first() {
             tracing::warn!(
                 target: LOG_TARGET,
                 failure_tolerance = now,
                 ?silent,
-                "fewer machines may fail before the cluster stops, because a node does not answer; start it. If its machine is lost, run `curfew cluster remove {first}`"
+                "the cluster can now tolerate fewer node failures because a node is not responding; start it. If its machine is lost, run `curfew cluster remove {first}`"
             );
         } else {
             tracing::warn!(
                 target: LOG_TARGET,
                 failure_tolerance = now,
-                "fewer machines may fail before the cluster stops, because it has fewer voters; `curfew cluster invite` adds one"
+                "the cluster can now tolerate fewer node failures because it has fewer voters; add one with `curfew cluster invite`"
             );
         }
     }

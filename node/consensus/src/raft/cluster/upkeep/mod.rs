@@ -176,8 +176,7 @@ async fn bound_session_bytes(core: &ClusterCore) {
     }
     let bound = Command::BoundSessionBytes(core.local.view.read().session_bytes_average());
     if let Err(error) = core.writes.propose(dice::command_id(), bound).await {
-        let what =
-            "the cluster could not set the memory limit for sessions; the leader tries again";
+        let what = "the cluster could not set the memory limit for sessions; the leader will retry";
         core.local.warn_of_peer("", &error.to_string(), what);
     }
 }
@@ -193,7 +192,7 @@ async fn share_audit_log(core: &ClusterCore) {
         && core.local.writable_level() >= codec::level_of(&share)
         && let Err(error) = core.writes.propose(dice::command_id(), share).await
     {
-        tracing::debug!(%error, "the audit log is not shared by kind yet; the leader tries again");
+        tracing::debug!(%error, "the audit log's capacity is not divided by entry kind yet; the leader will retry");
     }
 }
 
@@ -208,7 +207,7 @@ async fn record_time(core: &ClusterCore) {
         state.cluster().is_some() && now.ms_since(state.last_at()) > LAST_ENTRY_AGE_MAX_MS
     };
     if is_due && let Err(error) = core.writes.carry_time().await {
-        tracing::debug!(%error, "the time was not recorded in the log; the leader tries again");
+        tracing::debug!(%error, "the time was not recorded in the log; the leader will retry");
     }
 }
 

@@ -245,7 +245,7 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
                 }
                 Err(_) if local.is_draining() => {}
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "Raft accepts no more writes")
+                    tracing::error!(target: LOG_TARGET, %error, "Raft is no longer accepting writes")
                 }
             }
         }

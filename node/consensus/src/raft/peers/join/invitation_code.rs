@@ -80,7 +80,7 @@ pub enum InvalidInvitation {
     )]
     Other,
     /// The text is a damaged or incomplete invitation.
-    #[error("the invitation is damaged or incomplete: copy it again, from {PREFIX} to its end")]
+    #[error("the invitation is damaged or incomplete: copy it again, from {PREFIX} to the end")]
     Damaged,
 }
 

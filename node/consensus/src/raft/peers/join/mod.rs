@@ -287,7 +287,7 @@ pub async fn join(
     };
     tokio::select! {
         admitted = ask_all(code, &applicant, &tls) => admitted,
-        () = accept_checks(&tls, &listener) => Err(JoinError("the peer listener ended".to_owned())),
+        () = accept_checks(&tls, &listener) => Err(JoinError("the peer listener stopped".to_owned())),
     }
 }
 
@@ -365,23 +365,23 @@ async fn ask_all(
         }
         if is_unknown && !has_answered && silent.has_passed() {
             return Err(JoinError(
-                "the cluster does not know this invitation: it was revoked, or expired more than a day ago. Make another one".to_owned(),
+                "the cluster does not recognize this invitation: it was revoked, or it expired more than a day ago. Create a new one".to_owned(),
             ));
         }
         let why = why.join("; ");
         if !is_unknown && !has_answered && silent.has_passed() {
-            let remedy = "open that port between the machines, or make another invitation if the cluster has moved";
+            let remedy = "open that port between the machines, or create a new invitation if the cluster has moved";
             return Err(JoinError(format!(
                 "no member of the cluster can be reached ({why}): {remedy}"
             )));
         }
         if patient.has_passed() {
             return Err(JoinError(format!(
-                "the cluster cannot admit a node at present ({why}): see whether it has a leader, then run this again"
+                "the cluster cannot admit a node right now ({why}): check that it has a leader, then run this command again"
             )));
         }
         if !why.is_empty() && why != last_reason {
-            tracing::info!(reason = %why, "the cluster has not answered yet; asking again");
+            tracing::info!(reason = %why, "the cluster has not responded yet; retrying");
             last_reason = why;
         }
         sleep(Duration::from_millis(PAUSE_MS)).await;
@@ -403,7 +403,7 @@ async fn ask(
     } = within(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
     if !is_join {
         return Ok(InvitationReply::Refused(format!(
-            "{address} runs an earlier release, which takes no invitations: upgrade the cluster first"
+            "{address} runs an earlier release, which does not support invitations: upgrade the cluster first"
         )));
     }
     let mut frames = frames(stream);
