@@ -29,64 +29,66 @@ pub(crate) struct ExportHead {
     pub(crate) after: AsText<Position>,
 }
 
-/// Everything that ended between two positions.
+/// The revocations and other session endings between two log positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExportPart {
-    /// The part begins after this position.
+    /// The log position after which this range begins.
     pub after: AsText<Position>,
-    /// The part ends with this position.
+    /// The last log position in this range.
     pub position: AsText<Position>,
-    /// This part and the earlier ones contain everything that was acknowledged before this time.
+    /// This range and the earlier ones contain everything that was acknowledged before this time.
     pub until: AsText<Moment>,
-    /// The revocations in the order of the log: as in the feed, without times and reasons.
+    /// The revocations in log order, in the same format as in the feed but without timestamps and
+    /// reasons.
     pub revocations: Vec<ExportedRevocation>,
-    /// Sessions whose token or claims may have changed in this part.
+    /// Sessions whose token or claims may have changed in this range.
     pub sessions: Vec<ChangedSession>,
-    /// Stored sessions that end earlier than before, although no revocation names them. Absent if an
-    /// earlier release has written the part: then they are not known.
+    /// Stored sessions that now end earlier than before, although no revocation covers them. Absent
+    /// if this range was written by an earlier release, in which case these sessions are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub early_ends: Option<Vec<EarlyEnd>>,
-    /// A restore must end all stored sessions that started before this log index. Only after the
-    /// answer to a theft has ended them, or after Curfew has found other users in them.
+    /// If present, a restore must revoke all stored sessions created before this log index. Set
+    /// only after the response to a compromise has revoked them, or after Curfew has identified
+    /// different users in them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_sessions_below: Option<LogIndex>,
-    /// All API keys that exist now. Absent in a line of the file if they are the same as in the
-    /// line before.
+    /// All API keys that currently exist. In an export file, this field is omitted if the keys are
+    /// unchanged since the previous line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_keys: Option<Vec<ExistingApiKey>>,
-    /// The limits of the policy for sessions that are extended.
+    /// The policy limits that apply when a session is extended.
     pub policy: ExportedPolicy,
 }
 
-/// What a revocation covers, as in the feed.
+/// The scope of a revocation, as in the feed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "scope", rename_all = "snake_case")]
 pub enum ExportedRevocation {
     /// One session.
     Session {
-        /// Its id.
+        /// The session ID.
         session_id: AsText<SessionId>,
-        /// The user that it belongs to.
+        /// The ID of the user that the session belongs to.
         user_id: String,
     },
-    /// The sessions of a user that started before a log index.
+    /// All of a user's sessions that were created before a log index.
     User {
-        /// The user.
+        /// The user ID.
         user_id: String,
-        /// That index.
+        /// Sessions created before this log index are revoked.
         rev_below: LogIndex,
-        /// A session that is not covered.
+        /// A session that is exempt from the revocation.
         #[serde(skip_serializing_if = "Option::is_none")]
         except_session_id: Option<AsText<SessionId>>,
     },
-    /// All sessions that started before a log index.
+    /// All sessions that were created before a log index.
     All {
-        /// That index.
+        /// Sessions created before this log index are revoked.
         rev_below: LogIndex,
     },
-    /// All JWTs that a key has signed.
+    /// All JWTs signed by one signing key.
     Key {
-        /// Its key id.
+        /// The ID of the signing key.
         kid: String,
     },
 }
@@ -94,42 +96,44 @@ pub enum ExportedRevocation {
 /// A session whose record has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedSession {
-    /// Its id.
+    /// The session ID.
     pub session_id: AsText<SessionId>,
-    /// If it differs from that of the session in the backup, a credential or a claim was replaced.
+    /// If this differs from the session's fingerprint in the backup, a credential or a claim has
+    /// been replaced.
     pub fingerprint: AsText<Fingerprint>,
 }
 
-/// A stored session whose lifetime was shortened, that was deleted and had no user, or whose login was
-/// replaced with a value that Curfew cannot read.
+/// A stored session whose TTL was shortened, that was deleted while it had no user, or whose login
+/// was replaced with a value that Curfew cannot parse.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EarlyEnd {
-    /// Its id.
+    /// The session ID.
     pub session_id: AsText<SessionId>,
-    /// After a restore, it ends at this time at the latest.
+    /// The latest time at which the session expires after a restore.
     pub expires_at: AsText<Moment>,
 }
 
-/// An API key that exists.
+/// An existing API key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExistingApiKey {
-    /// Its id.
+    /// The API key's ID.
     pub key_id: AsText<ApiKeyId>,
-    /// If it differs from that of the API key in the backup, the secret was replaced.
+    /// If this differs from the API key's fingerprint in the backup, the secret has been replaced.
     pub fingerprint: AsText<Fingerprint>,
 }
 
 /// The limits that a policy sets for a session when it is extended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExportedPolicy {
-    /// Counts the changes of the policy.
+    /// The policy version, which increases with each change.
     pub version: u64,
     /// An extended session expires at most this long after the extension.
     pub session_ttl_max_ms: u64,
-    /// The longest idle time-out of an extended session.
+    /// The maximum idle timeout of an extended session.
     pub idle_timeout_max_ms: Option<u64>,
-    /// `true`: these are the lowest limits of all policies since `after`. `false`: the node does
-    /// not know all of those, and these are the limits of the current policy.
+    /// If `true`, these are the lowest limits of all policies in effect since `after`. If `false`,
+    /// the node does not know all of those policies, and these are the limits of the current
+    /// policy.
     #[serde(default)]
     pub of_all: bool,
 }

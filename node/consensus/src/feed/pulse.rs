@@ -28,22 +28,22 @@ pub struct HeartbeatFacts {
     pub now: Moment,
 }
 
-/// The freshness of a node, in heartbeats, `hello`, the revocation list and responses to
-/// acknowledgements. A response that echoes the caller's nonce takes these values after the request
-/// has arrived, so the caller can use them as an anchor for its own clock.
+/// A node's freshness, as reported in heartbeats, `hello`, the revocation list, and responses to
+/// acknowledgments. In a response that echoes the caller's nonce, the values are sampled after the
+/// request arrives, so the caller can use them as an anchor for its own clock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Pulse {
     /// The node has published every revocation up to this log index.
     pub index: LogIndex,
     /// Whether the node is fresh.
     pub fresh: bool,
-    /// The age of the node's data at `t_ms`, milliseconds.
+    /// The age of the node's data at `t_ms`, in milliseconds.
     pub staleness_ms: u64,
-    /// The `max_staleness` of the policy, milliseconds.
+    /// The policy's `max_staleness`, in milliseconds.
     pub max_staleness_ms: u64,
-    /// A random id of the node's process.
+    /// A random ID that identifies the node's process.
     pub boot: Arc<str>,
-    /// The boot clock of this node, milliseconds.
+    /// The node's boot clock, in milliseconds.
     pub t_ms: u64,
     /// Cluster time.
     pub now: AsText<Moment>,
