@@ -1,4 +1,4 @@
-//! Tells the program from which commit it is built.
+//! Embeds the commit hash in the binary.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Why a backup cannot be used.
+//! Errors for backups that cannot be used.
 
 use std::io;
 

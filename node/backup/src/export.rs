@@ -1,11 +1,11 @@
-//! An export of the revocations: with it, a restore knows which sessions and API keys of the backup
-//! have ended since.
+//! The revocation export format. An export tells a restore which sessions and API keys have ended
+//! since the backup was made.
 //!
-//! The file has one JSON object in each line. The first line names the cluster and the position at
-//! which the export starts. Each later line is an [`ExportPart`], and continues at the position
-//! where the line before it ends. The member `hash` at the end of a line is the SHA-256 of the hash
-//! of the line before and of the text before this member. So a missing, moved or altered line is
-//! found.
+//! The file contains one JSON object per line. The first line specifies the cluster and the
+//! position at which the export starts. Each later line is an [`ExportPart`] that continues from
+//! the position where the previous line ends. The `hash` field at the end of a line is the SHA-256
+//! of the previous line's hash and the text before the field, so a missing, moved, or altered line
+//! is detected.
 
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{AllScope, SigningKeyScope};

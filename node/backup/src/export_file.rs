@@ -1,5 +1,4 @@
-//! Appends to an export of the revocations. Reads an export, and checks that no line is missing or
-//! altered.
+//! Appends to and reads revocation exports, checking that no line is missing or altered.
 
 use super::export::{ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
 use curfew_model::as_text::AsText;
@@ -27,7 +26,7 @@ impl ExportFile {
     /// An incomplete last line is removed.
     ///
     /// # Errors
-    /// The file is no export, is damaged, or another process writes to it.
+    /// The file is not an export, is damaged, or is being written by another process.
     pub fn open(path: &Path) -> Result<Option<Self>, ExportError> {
         let file = match File::options().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -156,7 +155,7 @@ pub enum ExportError {
     /// A line was altered.
     #[error("is damaged in line {0}: use another copy")]
     Damaged(u64),
-    /// A line continues at another position than the line before it ends.
+    /// A line does not continue from the position where the previous line ends.
     #[error(
         "lacks revocations: line {0} does not continue where the line before it ends. Use another copy"
     )]
@@ -187,7 +186,7 @@ impl<R: BufRead> ExportLines<R> {
     /// Reads the first line.
     ///
     /// # Errors
-    /// The file is no export, or this release cannot read it.
+    /// The file is not an export, or this release cannot read it.
     pub fn begin(from: R) -> Result<Self, ExportError> {
         let start = Position {
             cluster: curfew_model::domain::ClusterId(0),

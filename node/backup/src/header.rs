@@ -1,5 +1,5 @@
-//! The header of a backup: facts that can be read without the key. It is one JSON object, so that
-//! later releases can add members.
+//! The backup header: metadata that can be read without the key. It is a JSON object so that later
+//! releases can add fields.
 
 use super::BackupError;
 use base64::Engine as _;
@@ -40,7 +40,7 @@ pub struct BackupHeader {
     pub content_bytes: u64,
     /// What the key of the backup is derived from.
     pub protection: Protection,
-    /// Random bytes that give each backup a key of its own.
+    /// Random bytes that give each backup a unique key.
     pub salt: [u8; 32],
 }
 
@@ -122,10 +122,10 @@ impl BackupHeader {
         .concat()
     }
 
-    /// Reads the header from the start of a backup, without a check of the rest.
+    /// Reads the header from the start of a backup without verifying the rest.
     ///
     /// # Errors
-    /// When this is no backup, or its start cannot be read.
+    /// The input is not a backup, or its header cannot be read.
     pub fn read_from(mut backup: impl Read) -> Result<Self, BackupError> {
         Self::read(&mut backup).map(|(header, _)| header)
     }

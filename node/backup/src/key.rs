@@ -1,4 +1,4 @@
-//! The key of one backup.
+//! The encryption key of a backup.
 
 use super::{BackupError, BackupHeader, Protection};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};

@@ -1,5 +1,5 @@
-//! The content of a part: what ended between two log indexes. A part has the file format of a backup.
-//! Its header names the range, and its content is one JSON object in each line.
+//! The content of a revocation log file: what ended between two log indexes. It uses the backup
+//! file format, with the index range in the header and one JSON object per line as its content.
 
 use super::ExportPart;
 use curfew_model::as_text::AsText;

@@ -1,5 +1,5 @@
-//! Reads a backup: its chunks, which needs no key and shows whether it is whole, and the snapshot
-//! in them.
+//! Reads a backup. Its chunks can be checked for integrity without a key, and then decrypted to get
+//! the snapshot.
 
 use super::key::ChunkPlace;
 use super::{
@@ -23,11 +23,11 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a file to its end, and checks that it is whole. This needs no key. `each` gets the
-    /// number of chunks so far, and how many there are.
+    /// Reads a file to the end and checks that it is intact, which requires no key. `each` receives
+    /// the number of chunks read so far and the total.
     ///
     /// # Errors
-    /// When the file is no backup, is incomplete or is damaged.
+    /// The file is not a backup, is incomplete, or is damaged.
     pub fn open(path: &Path, each: impl FnMut(u64, u64)) -> Result<Self, BackupError> {
         let mut file = File::open(path).map_err(BackupError::Io)?;
         let begin = move || {
@@ -37,8 +37,8 @@ impl Backup {
         Self::from_source(begin, each)
     }
 
-    /// Like [`Backup::open`], for a backup that is no file. `begin` is called again for the
-    /// content.
+    /// Like [`Backup::open`], for a backup that is not a local file. `begin` is called a second
+    /// time to read the content.
     ///
     /// # Errors
     /// As [`Backup::open`].
@@ -111,7 +111,7 @@ impl<R: Read> Content<R> {
             number: 0,
             opened: io::Cursor::default(),
         };
-        // Open the first chunk now, so that a wrong passphrase is an error of its own.
+        // Decrypt the first chunk now, so that a wrong passphrase is reported as a distinct error.
         match content.open_next() {
             Err(BackupError::Damaged)
                 if matches!(
@@ -217,11 +217,11 @@ impl<R: Read> EncryptedChunks<R> {
     }
 }
 
-/// Copies a backup, and checks that it is whole. This needs no key. `each` gets the number of
-/// chunks so far, and how many there are according to the header.
+/// Copies a backup and checks that it is intact, which requires no key. `each` receives the number
+/// of chunks copied so far and the total according to the header.
 ///
 /// # Errors
-/// When the backup is not whole, or the copy cannot be written. The copy must then be deleted.
+/// The backup is not intact, or the copy cannot be written. The caller must then delete the copy.
 pub fn copy(
     from: impl Read,
     mut to: impl Write,

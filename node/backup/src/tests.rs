@@ -229,7 +229,7 @@ fn full_disk_ends_a_copy() {
     ));
 }
 
-/// Texts that resemble the object in a header.
+/// Matches strings that resemble the JSON object in a header.
 const OBJECT: &str = r#"\{("[a-z_]{1,9}":"?[0-9a-z]{0,9}"?,?){0,5}\}"#;
 
 proptest! {

@@ -1,4 +1,4 @@
-//! Writes a backup. The file gets its name only when it is complete.
+//! Writes a backup. The file gets its final name only once it is complete.
 
 use super::key::ChunkPlace;
 use super::{BackupHeader, BackupKey, CHUNK_BYTES};

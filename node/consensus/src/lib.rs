@@ -1,5 +1,5 @@
-//! The cluster: agrees on each change by Raft, keeps it on disk, applies it to the state, and reports
-//! it to the feed of revocations.
+//! The consensus layer. It replicates each change with Raft, persists it, applies it to the state,
+//! and publishes it to the revocation feed.
 //!
 //! The layers above propose commands and read the state through [`raft::Cluster`]. They learn of
 //! changes through [`raft::Listener`] and [`feed::Hub`].

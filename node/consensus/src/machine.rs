@@ -1,7 +1,9 @@
-//! What this crate uses of its machine, besides the clocks, the dice and the store.
+//! The operating system facilities that this crate uses, other than clocks, randomness, and the
+//! store.
 //!
-//! The simulator builds the crate with `--cfg curfew_simulation`, and then has its own module with
-//! these names. So no other module may open a socket or use a thread.
+//! The simulator builds the crate with `--cfg curfew_simulation` and substitutes its own
+//! implementation of this module. For that reason, no other module may open a socket or use a
+//! thread.
 
 use curfew_platform::open_files::{self, Shares, Workers};
 use rustix::net::sockopt;
@@ -32,8 +34,8 @@ pub(crate) fn prepare(stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// Enables TCP keepalive. A peer that loses power, or is cut off for long, does not close its
-/// connections. Without probes, they would stay open for ever, and their number is limited.
+/// Enables TCP keepalive. A peer that loses power or is partitioned for a long time does not close
+/// its connections. Without probes, they would stay open forever and use up the connection limit.
 fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, SILENCE_MAX)?;

@@ -1,7 +1,7 @@
-//! The result of a write: done, certainly not done, or unknown (G7).
+//! The outcome of a write: applied, definitely not applied, or unknown (G7).
 //!
-//! This module only defines types. `raft` fills them in, and `api` translates them into responses.
-//! It knows neither how a proposal travels nor what a caller sees.
+//! This module only defines types. `raft` produces them, and the service layer translates them into
+//! responses.
 
 use curfew_model::command::Outcome;
 use curfew_model::domain::LogIndex;
@@ -45,10 +45,10 @@ pub struct Done {
     pub lease_bound_ms: u64,
 }
 
-/// Why there is no [`Done`]. The texts are for the operator.
+/// The reason a proposal did not return [`Done`]. The messages are written for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// Certainly not done. The command may be sent again under any id.
+    /// Definitely not applied. The command can be retried under any ID.
     #[error("the command was not applied: {0}")]
     NotDone(#[from] NotDone),
     /// Perhaps done. If the command is proposed again, it may be done twice, unless it has an
@@ -57,7 +57,7 @@ pub enum ProposeError {
     Unknown,
 }
 
-/// Why a command was certainly not done.
+/// The reason a command was definitely not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotDone {
     /// There was no leader, or it could not be reached, within the deadline.

@@ -1,11 +1,12 @@
-//! The `tracing` spans that follow a write: `write`, in it `commit`, and in that `feed`.
+//! The nested `tracing` spans that follow a write: `write`, `commit`, and `feed`.
 //!
-//! A write passes queues and batches that many writes share, and other nodes. So no span travels
-//! with it: each step finds the span of the step before in a table. On a node that did not propose
-//! the write, `commit` has no parent, and its log index leads to the other nodes' lines.
+//! A write passes through shared queues and batches and through other nodes, so no span travels
+//! with it. Instead, each step looks up the previous step's span in a table. On a node that did not
+//! propose the write, `commit` has no parent, and its log index correlates it with the other nodes'
+//! logs.
 //!
-//! The spans name only kinds and numbers. They do not show the id of a command, because that of a
-//! start is the id of its session. While they are off, each step only compares the log level.
+//! The spans contain only command kinds and numbers. They omit the command ID, because for a login
+//! it is also the session ID. When the spans are disabled, each step costs only a log level check.
 
 use curfew_model::command::Request;
 use curfew_model::domain::{CommandId, LogIndex};

@@ -1,5 +1,5 @@
-//! Makes the CA of the cluster, and the certificates that it issues to nodes. All keys are ECDSA
-//! P-256. The extensions are those that RFC 5280 demands, because strict clients check them.
+//! Creates the cluster's CA and the certificates that it issues to nodes. All keys are ECDSA P-256.
+//! The certificates include the extensions required by RFC 5280, because strict clients check them.
 
 use crate::secret::{SecretRing, UnwrapError, hex};
 use aws_lc_rs::digest::{SHA256, digest};

@@ -1,9 +1,9 @@
 //! The cluster secret, and the keys that are derived from it. Every node of a cluster knows the
 //! secret, and no other machine does.
 //!
-//! Each use has its own key (HKDF-SHA256, RFC 5869, one label each), so that a key for one use
-//! cannot serve another. Everything that the state holds encrypted has an [`Owner`], which puts it
-//! on the list of encrypted values.
+//! Each purpose has its own key (HKDF-SHA256, RFC 5869, with one label each), so that a key cannot
+//! be used for another purpose. Every encrypted value in the state has an [`Owner`], which adds it
+//! to the list of encrypted values.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};

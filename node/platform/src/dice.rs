@@ -1,7 +1,7 @@
-//! The only module that draws random bytes: ids, tokens, nonces.
+//! The only module that generates random bytes, for IDs, tokens, and nonces.
 //!
-//! It knows the form of its results, but not what they are used for. All bytes come from aws-lc's
-//! generator, which the operating system seeds. So all of them are good enough for secrets.
+//! All bytes come from aws-lc's generator, which is seeded by the operating system, so they are all
+//! suitable for secrets.
 
 #[cfg(not(curfew_simulation))]
 use aws_lc_rs::rand;
@@ -84,7 +84,7 @@ pub fn request_id() -> String {
     URL_SAFE_NO_PAD.encode(public_id())
 }
 
-/// 16 bytes for an id that is no secret, such as that of a JWT.
+/// Returns 16 bytes for a non-secret ID, such as a JWT ID.
 #[must_use]
 pub fn public_id() -> [u8; 16] {
     AHEAD.with_borrow_mut(Ahead::take)

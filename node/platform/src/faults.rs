@@ -1,8 +1,8 @@
 //! Faults that tests inject into a node.
 //!
-//! Only the program `faulty` (in `cluster-tests`) calls [`enable`]. `curfew` never does, so its
+//! Only the `faulty` binary (in `cluster-tests`) calls [`enable`]. `curfew` never does, so its
 //! binary does not even contain the names of these settings. The nodes of `curfew demo` call
-//! [`use_relays`], so that the visitor can pull their cables.
+//! [`use_relays`], so that the user can simulate network partitions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

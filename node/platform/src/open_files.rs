@@ -1,5 +1,5 @@
-//! How many files this process may open, and how many each listener may use. Each connection needs
-//! a file. Without a limit per listener, idle clients could leave no files for the store.
+//! The process's open file limit, and each listener's share of it. Every connection needs a file
+//! descriptor, so without a limit per listener, idle clients could leave none for the store.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 

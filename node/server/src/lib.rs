@@ -7,5 +7,5 @@ pub mod bucket;
 pub mod config;
 pub mod sidecar;
 
-/// The version of the program, and the commit from which it was built.
+/// The version of the binary, and the commit from which it was built.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("CURFEW_COMMIT"), ")");

@@ -1,4 +1,4 @@
-//! One sled database in one directory, with a sync that really makes data durable.
+//! One sled database in one directory, with a sync that guarantees durability.
 //!
 //! On Linux, sled's `flush()` calls `sync_file_range`, which covers neither the metadata nor the
 //! cache of the drive. So after each flush, the file of the database is synced through a separate

@@ -1,5 +1,5 @@
-//! Writes files durably, in the only order that survives a power cut: write, sync, rename, sync the
-//! directory.
+//! Writes files durably, in the only order that survives a power failure: write, sync, rename, sync
+//! the directory.
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::ffi::OsString;

@@ -1,5 +1,5 @@
-//! The errors of the store. [`OpenError`] is for the operator; [`StoreError`] comes from an open
-//! store, and most of its variants end the process.
+//! Store errors. [`OpenError`] is written for the operator. [`StoreError`] comes from an open
+//! store, and most of its variants terminate the process.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub enum OpenError {
         path: PathBuf,
         /// The format that it names.
         found: String,
-        /// The newest format that this program reads.
+        /// The newest format that this binary can read.
         known: u16,
     },
     /// Data is missing that this disk had promised to keep.

@@ -1,7 +1,8 @@
-//! Says when the disk will be full at its present pace.
+//! Estimates when the disk will be full at the current rate.
 //!
-//! Snapshots and compactions let the free space swing, and another program may write one large file. So
-//! a window of time has a pace only if each of its quarters has a lower minimum than the one before.
+//! Snapshots and compactions make the free space fluctuate, and another program may write one large
+//! file. A time window therefore counts as a trend only if each of its quarters has a lower minimum
+//! than the previous one.
 
 use std::collections::VecDeque;
 
@@ -54,7 +55,7 @@ impl DiskForecast {
             .min()?;
         let fall = (lows[3].saturating_sub(*lows[0]) / 3).min(least_fall.saturating_mul(2));
         let quarter_seconds = quarter as u64 * SAMPLE_SECONDS;
-        // The present space counts, so that the warning ends when an operator has made room.
+        // Use the current free space, so that the warning clears as soon as an operator frees some.
         let free = self.lows.front().filter(|free| **free > 0)?;
         let seconds = free.saturating_mul(quarter_seconds).checked_div(fall)?;
         (seconds <= HORIZON_WINDOWS * 4 * quarter_seconds).then_some(seconds.max(1))

@@ -177,7 +177,7 @@ impl Thread {
     }
 }
 
-/// Counters since the store was opened, and its present figures.
+/// Counters since the store was opened, and current gauges.
 #[derive(Debug, Default)]
 pub struct Stats {
     /// Real syncs of the log.
@@ -196,11 +196,12 @@ pub struct Stats {
     pub table_batches: AtomicU64,
     /// Rows in those batches, each counted once per batch.
     pub table_rows: AtomicU64,
-    /// The present size of all rows.
+    /// The current total size of all rows.
     pub rows_bytes: AtomicU64,
-    /// The present size of the file of the tables.
+    /// The current size of the tables file.
     pub tables_bytes: AtomicU64,
-    /// In how many seconds the free space reaches its floor at the present pace; 0 if that is not in sight.
+    /// The estimated seconds until free space reaches its floor at the current rate, or 0 if the
+    /// disk is not filling up.
     pub full_in_seconds: AtomicU64,
     /// Snapshots written or received, verified, and kept.
     pub snapshots: AtomicU64,

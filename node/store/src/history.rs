@@ -1,8 +1,8 @@
-//! The history of this disk: the starts of its node, and what the node remembers about the disks of
-//! the other members.
+//! This disk's history: its node's starts, and what the node remembers about the other members'
+//! disks.
 //!
-//! With it, the members recognise a disk that was put back from an older copy
-//! (`model/src/domain/disk.rs`). The file `history` is JSON, so that it can get new members.
+//! Members use it to detect a disk that was restored from an older copy
+//! (`model/src/domain/disk.rs`). The `history` file is JSON so that fields can be added.
 
 use super::directory::Directory;
 use super::disk;

@@ -1,5 +1,5 @@
-//! Periodic work of the store, twice a second: it updates the committed position in the marker and
-//! checks the free disk space.
+//! The store's maintenance task. Twice per second, it updates the committed position in the marker
+//! and checks the free disk space.
 
 use super::disk;
 use super::error::StoreError;

@@ -1,16 +1,17 @@
-//! The disk of a node: the replicated log, the tables that hold the state, and the snapshots.
+//! A node's durable storage: the Raft log, the tables that hold the state, and the snapshots.
 //!
-//! Only this crate knows sled and the file system. It deals in bytes, indexes and durability. It
-//! knows nothing of sessions or of Raft, and needs no async runtime: its own threads do the
-//! blocking work. The file of each record describes its layout on the disk, and a test there
-//! compares the encoding with golden bytes. `directory.rs` shows the layout of the data directory.
+//! This is the only crate that uses sled, and it owns the store's files. It works with bytes and
+//! log indexes, knows nothing about sessions or Raft, and does its blocking work on its own
+//! threads, so it needs no async runtime. Each record's on-disk layout is documented in the file
+//! that defines it, where a test compares the encoding with golden bytes. `directory.rs` describes
+//! the data directory.
 //!
-//! - An append is acknowledged after a real sync; one sync serves many appends.
+//! - An append is acknowledged only after a sync, and one sync covers many appends.
 //! - Rows are written to the tables only after the log has synced their entries. The log is purged
-//!   only as far as the tables are durable.
-//! - Every record that is read back is checked against its CRC. The marker says what must be on the
-//!   disk. If any of that is missing, the store does not open.
-//! - The first failed write or sync ends the store. `Health::fatal` reports it to the process.
+//!   only up to the point where the tables are durable.
+//! - Every record is checked against its CRC when it is read. The marker records what must be on
+//!   disk, and the store does not open if any of that is missing.
+//! - The first failed write or sync stops the store, and `Health::fatal` reports it to the process.
 
 #![forbid(unsafe_code)]
 
@@ -34,7 +35,7 @@ mod settings;
 mod snapshots;
 mod tables;
 
-// `curfew-consensus` compiles `testing` too, so that file names this crate.
+// `curfew-consensus` also compiles `testing`, so that file refers to this crate by name.
 #[cfg(test)]
 extern crate self as curfew_store;
 #[cfg(test)]
@@ -74,13 +75,13 @@ use tracing::warn;
 
 const LOG_TARGET: &str = "curfew_consensus::store";
 
-/// Opens the data directory of a node.
+/// The entry point for opening a node's data directory.
 pub struct Store;
 
-/// The parts of an open store. The data directory stays locked until all parts except `health` are
-/// dropped, with all their clones.
+/// The components of an open store. The data directory stays locked until every component except
+/// `health` has been dropped, including all clones.
 pub struct Opened {
-    /// The ids of this disk and of its cluster.
+    /// The IDs of this store and its cluster.
     pub identity: Identity,
     /// The history of this disk.
     pub history: HistoryFile,
@@ -90,16 +91,17 @@ pub struct Opened {
     pub tables: Tables,
     /// The snapshots of the state.
     pub snapshots: Snapshots,
-    /// Reports a failure of the store and the free disk space, and holds the counters.
+    /// Reports store failures and free disk space, and holds the counters.
     pub health: Health,
-    /// Whether the store existed before it was opened.
+    /// Whether the store already existed.
     pub resumed: bool,
 }
 
 impl Opened {
-    /// Shrinks tables that have no room for a compaction: deletes them, and writes `rows`, which are those
-    /// after the last queued change. After a crash in between, the snapshot and the log restore them.
-    /// Call this before anything can purge the log. Blocking.
+    /// Shrinks the tables when there is not enough disk space to compact them, by deleting them and
+    /// writing `rows`, which must reflect the last queued change. If the process crashes in
+    /// between, the tables are rebuilt from the snapshot and the log, so call this before anything
+    /// can purge the log. Blocking.
     pub fn shrink_tables(
         &self,
         rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -114,29 +116,28 @@ impl Opened {
 }
 
 impl Store {
-    /// Opens the store in `settings.data_dir`. Creates an empty one with the id `fresh` if needed.
+    /// Opens the store in `settings.data_dir`, or creates an empty one with the ID `fresh`.
     /// Blocking.
     ///
     /// # Errors
-    /// Fails if the directory is in use, holds foreign files or has an unknown format. Also fails
-    /// if its data is damaged, or if data is missing that the store had acknowledged.
+    /// Fails if the directory is in use, contains unrelated files, or has an unknown format, if its
+    /// data is damaged, or if acknowledged data is missing.
     pub fn open(settings: &DataSettings, fresh: StoreUuid) -> Result<Opened, OpenError> {
         Self::open_with(settings, fresh, Arc::new(RealSync))
     }
 
-    /// Reads the identity of the data directory. If there is no store, creates one with the id
-    /// `fresh`. No other process can open the directory as long as the caller keeps the identity.
-    /// Blocking.
+    /// Reads the data directory's identity, creating a store with the ID `fresh` if there is none.
+    /// The directory stays locked for as long as the caller holds the identity. Blocking.
     ///
     /// # Errors
-    /// As [`Self::open`], but the databases of an existing store are not checked.
+    /// The same as [`Self::open`], except that an existing store's databases are not checked.
     pub fn identify(settings: &DataSettings, fresh: StoreUuid) -> Result<Identity, OpenError> {
         let found = Directory::open(settings, fresh)?;
         Identity::open(found.directory, found.store)
     }
 
-    /// As [`Self::open`], but the caller chooses the sync. Tests use this to block a sync or to let
-    /// it fail.
+    /// Like [`Self::open`], but with a custom sync implementation. Tests use this to stall or fail
+    /// a sync.
     pub fn open_with(
         settings: &DataSettings,
         fresh: StoreUuid,
@@ -153,7 +154,7 @@ impl Store {
         let tables_dir = directory.tables();
         disk::settle_dir(&tables_dir)
             .map_err(|error| OpenError::failed("clean up", &tables_dir, error))?;
-        // sled cannot open on a full disk. This call deletes the ballast if the disk is full.
+        // sled cannot open on a full disk, so this deletes the ballast file first if necessary.
         space.measure(&health);
 
         let identity = Identity::open(directory.clone(), store)?;
@@ -215,7 +216,7 @@ impl Store {
     }
 }
 
-/// Reads the whole log and all snapshots, in parallel because both can take long.
+/// Reads the whole log and verifies all snapshots, in parallel because both can be slow.
 fn read_both(
     log: &LogFiles,
     marker: &Marker,
@@ -230,7 +231,7 @@ fn read_both(
     Ok((recovered?, found?))
 }
 
-/// Loads the tables from the newest snapshot if the process ended while it loaded one, or if the
+/// Reloads the tables from the newest snapshot if the process exited while loading one, or if the
 /// tables end before the log begins.
 fn restore(
     rows: &mut Rows,
@@ -261,10 +262,10 @@ fn restore(
     Ok(rows.replace(snapshot)?)
 }
 
-/// Checks that the log and the tables fit together. Rows are written only after the log has synced
-/// their entries, so only a snapshot can take the tables beyond the end of the log. Where both know
-/// an entry, it must be the same one. (Before a snapshot is loaded, the Raft engine truncates the
-/// entries that contradict it.)
+/// Checks that the log and the tables are consistent. Rows are written only after the log has
+/// synced their entries, so the tables can be ahead of the log only because of a snapshot. If both
+/// contain an entry at the same index, it must be the same entry. (The Raft engine truncates
+/// conflicting entries before it loads a snapshot.)
 fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), OpenError> {
     let log_db = &files.db;
     let Some(written) = rows.written() else {

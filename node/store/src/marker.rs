@@ -1,9 +1,9 @@
-//! The marker: a small file outside the databases that says what this disk has promised.
+//! The marker: a small file outside the databases that records what this disk is known to contain.
 //!
 //! It holds the last vote, and a log position that was both committed and durable on this disk. It
-//! is written after the sync of the database. So if the log ends before that position, or if the
-//! vote in the database is older, the disk has lost data. A write of the marker needs no new room,
-//! because a node must be able to vote on a full disk too.
+//! is written after the database is synced, so if the log ends before that position or the
+//! database's vote is older, the disk has lost data. Writing the marker allocates no space, because
+//! a node must be able to vote even on a full disk.
 //!
 //! 65 bytes, big-endian: `"CURFMARK"`, version u16, store uuid (16), vote present u8, term u64,
 //! node u64, committed u8, index present u8, log position (16), crc32c u32 of all bytes before it.

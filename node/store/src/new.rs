@@ -1,4 +1,4 @@
-//! A store that begins with the rows of a backup, instead of empty.
+//! Creates a store that is initialized with the rows of a backup.
 //!
 //! It looks like a store that has just installed a snapshot: the tables and the newest snapshot
 //! file hold the rows, and the log begins after them. The header of the directory is written last.

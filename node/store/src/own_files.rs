@@ -1,4 +1,4 @@
-//! The names that a store uses in its data directory, and the lock on them.
+//! The file names that a store uses in its data directory, and the lock on them.
 
 use super::disk;
 use super::error::OpenError;

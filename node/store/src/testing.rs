@@ -1,5 +1,5 @@
 //! Helpers for tests of the store and of the modules that use it: a store in a temporary directory,
-//! and a sync that a test can block or let fail.
+//! and a sync that a test can stall or fail.
 
 use bytes::Bytes;
 use curfew_model::domain::StoreUuid;

@@ -1,5 +1,5 @@
-//! Lines that appear at any log level: why the process ends, that a thread panicked, that log lines
-//! were dropped.
+//! Messages that appear at any log level: the reason the process is exiting, thread panics, and
+//! dropped log lines.
 //!
 //! They have the same format as the other log lines of the process.
 

@@ -1,4 +1,4 @@
-//! Log lines on standard error, for people or for programs.
+//! Logging to standard error, in a human-readable or machine-readable format.
 
 use super::TelemetryError;
 use super::output::Output;
@@ -39,9 +39,9 @@ pub enum LogFormat {
     Json,
 }
 
-/// Log levels of the libraries. At `info` and `warn`, they write thousands of lines per second
-/// while a peer is down; this program reports the same once. A level for a library in the settings
-/// overrides this.
+/// Default log levels for dependencies. At `info` and `warn`, they write thousands of lines per
+/// second while a peer is down, which Curfew reports once. A level set for a dependency in the
+/// settings overrides this.
 const QUIET: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,mio=warn,h2=warn,rustls_platform_verifier=off";
 
 /// The target of the spans that follow a write, and of their lines. They are at the level `debug`.

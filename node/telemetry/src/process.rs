@@ -67,7 +67,7 @@ pub fn log_format() -> LogFormat {
     FORMAT.get().copied().unwrap_or(LogFormat::Human)
 }
 
-/// Prints a text for people on standard output.
+/// Prints a human-readable message to standard output.
 pub fn print(text: &str) {
     if let Some(streams) = STREAMS.get() {
         streams.stdout.push(text.as_bytes());

@@ -1,5 +1,4 @@
-//! Waits until no verifier that follows this node, or followed it, can accept a revoked session
-//! (G4).
+//! Waits until no current or former subscriber of this node can accept a revoked session (G4).
 
 use super::hub::Hub;
 use super::leases::{AckStatus, Report};

@@ -1,4 +1,4 @@
-//! Where the stream of a subscriber stands: in the log, and in the ring.
+//! Tracks a stream's position in the log and in the ring.
 
 use super::ring::Place;
 use curfew_model::domain::{ClusterId, LogIndex, Position};
@@ -60,9 +60,9 @@ impl StreamCursor {
         self.position.min(told)
     }
 
-    /// Whether the client may hear that the node is fresh at `index`. A client that is ahead of
+    /// Whether the client may be told that the node is fresh at `index`. A client that is ahead of
     /// this node must not rely on the node's freshness until the node has caught up. For
-    /// `fresh_from` see [`Hub::fresh_from`](super::Hub::fresh_from).
+    /// `fresh_from`, see [`Hub::fresh_from`](super::Hub::fresh_from).
     pub(super) fn may_hear_fresh(&self, fresh_from: Option<LogIndex>, index: LogIndex) -> bool {
         self.position <= index && fresh_from.is_some_and(|from| from <= index)
     }

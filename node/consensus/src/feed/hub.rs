@@ -1,4 +1,5 @@
-//! The hub: receives what was applied, in log order, and serves all streams.
+//! The hub of the revocation feed. It receives applied entries in log order and fans them out to
+//! all streams.
 
 use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
@@ -23,15 +24,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::watch;
 
-/// The limits of the feed.
+/// The feed's settings and limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FeedLimits {
-    /// The id of this node. Subscriber ids contain it, so that any node can forward an
-    /// acknowledgement to this node.
+    /// This node's ID. It is embedded in subscriber IDs so that any node can forward an
+    /// acknowledgment to this one.
     pub node_id: NodeId,
-    /// The interval between calls of [`Hub::beat`], milliseconds; subscribers see it.
+    /// The interval between calls to [`Hub::beat`], in milliseconds. It is reported to subscribers.
     pub heartbeat_ms: u64,
-    /// The number of frames in the ring. A stream that falls further behind reads from the state.
+    /// The ring's capacity in frames. A stream that falls further behind reads from the state.
     pub subscriber_queue_max: usize,
     /// Maximum number of streams on this node.
     pub subscribers_max: usize,
@@ -39,31 +40,31 @@ pub struct FeedLimits {
     pub streams_per_key_max: usize,
 }
 
-/// The statistics of the hub.
+/// Counters and gauges of the hub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HubStats {
     /// Open streams.
     pub subscribers: u64,
-    /// Open streams of verifiers.
+    /// Open streams that belong to verifiers.
     pub(crate) verifiers: u64,
-    /// Open streams of verifiers that accept while stale.
+    /// Open streams of unbounded verifiers, which accept JWTs while stale.
     pub(crate) unbounded: u64,
     /// Number of frames that the slowest stream has not read.
     pub lag_max: u64,
     /// Number of log indexes that the slowest verifier has not acknowledged.
     pub(crate) ack_lag_max: u64,
-    /// Log entries with revocations that were published since the start of the process.
+    /// Log entries with revocations published since the process started.
     pub events_total: u64,
-    /// Heartbeats since the start of the process.
+    /// Heartbeats published since the process started.
     pub(crate) heartbeats_total: u64,
-    /// How often a stream fell behind the ring and had to read from the state.
+    /// Number of times a stream fell behind the ring and had to read from the state.
     pub dropped_total: u64,
-    /// How often a stream had to send `resync`.
+    /// Number of times a stream had to send `resync`.
     pub resyncs_total: u64,
 }
 
-/// The feed of this node; clones share it. The hub's lock and the view's lock are never held
-/// together, so a caller must not hold a guard of the view.
+/// A cloneable handle to this node's revocation feed. The hub's lock and the view's lock are never
+/// held together, so callers must not hold a view guard.
 #[derive(Clone)]
 pub struct Hub(Arc<HubParts>);
 
@@ -71,7 +72,7 @@ struct HubParts {
     view: View,
     clock: Clock,
     settings: FeedLimits,
-    /// A random id of this process.
+    /// A random ID that identifies this process.
     boot: Arc<str>,
     /// Set once the cluster has formed.
     cluster: OnceLock<ClusterId>,
@@ -79,39 +80,41 @@ struct HubParts {
     closed: AtomicBool,
     head: Head,
     wake: Signal,
-    /// The lowest index that a verifier with an open stream has acknowledged.
+    /// The lowest index acknowledged by any verifier with an open stream.
     lowest: watch::Sender<LogIndex>,
     counts: HubCounts,
 }
 
 struct HubState {
-    /// The last published index: everything up to here is in the ring or in the state.
+    /// The last published index. Everything up to this index is in the ring or in the state.
     told: LogIndex,
-    /// The index of the last known key change. Changes before the start of this process are
-    /// unknown, so it starts at the first published index.
+    /// The index of the last known signing key change. Changes from before this process started are
+    /// unknown, so the initial value is the first published index.
     keys_changed: LogIndex,
     facts: HeartbeatFacts,
-    /// When cluster time was last set back, and to which time.
+    /// When cluster time was last set back, and the time it was set to.
     set_back: Option<(BootTime, Moment)>,
     ring: Ring,
     stream_registry: StreamRegistry,
     leases: Leases,
     staleness_bounds: StalenessBounds,
-    /// Whether these bounds come from the cluster's policy. Before it forms, they have only the default.
+    /// Whether `staleness_bounds` reflects the cluster's policy. Until the cluster forms, it
+    /// contains only the default.
     has_policy: bool,
-    /// The policies from before the start of this process or from a snapshot. This process did not
-    /// apply them itself, so it knows their end only by cluster time.
+    /// The policies inherited from before this process started or from a snapshot. This process did
+    /// not apply them itself, so only cluster time can tell when their leases expire.
     inherited: Arc<PolicyInForce>,
-    /// The last index for which the streams were asked to acknowledge.
+    /// The last index that the streams were asked to acknowledge.
     confirming: LogIndex,
-    /// The published index when this process first became fresh; `None` before. Entries applied
-    /// while catching up do not count in the latency metrics.
+    /// The published index when this process first became fresh, or `None` until then. Entries
+    /// applied while catching up are excluded from the latency metrics.
     caught_up: Option<LogIndex>,
 }
 
 impl HubState {
-    /// Stores the facts. Facts from before cluster time was set back still contain the wrong, later
-    /// time; with it, the list would omit revocations that verifiers still need.
+    /// Stores the latest heartbeat data. Data sampled before cluster time was set back still
+    /// contains the later, incorrect time. It is clamped here, because the revocation list would
+    /// otherwise omit revocations that verifiers still need.
     fn know(&mut self, facts: HeartbeatFacts) {
         self.caught_up = self.caught_up.or(facts.fresh.then_some(self.told));
         self.facts = match self.set_back {
@@ -134,14 +137,14 @@ struct HubCounts {
 
 /// The result of reading the ring.
 pub(super) enum Look {
-    /// The next items; empty if there is nothing new.
+    /// The next items, or none if the stream is up to date.
     Items(Vec<RingItem>),
-    /// The ring has dropped the next items. Read the state up to this index, then continue in the
-    /// ring at this place.
+    /// The ring has already dropped the next items. The stream must read the state up to this
+    /// index, then continue from this position in the ring.
     Overtaken(LogIndex, Place),
 }
 
-/// What the stream of a new subscriber begins with.
+/// The initial state and first frames of a new stream.
 pub(super) struct StreamStart {
     pub(super) me: Arc<Subscriber>,
     pub(super) course: StreamCursor,
@@ -150,7 +153,7 @@ pub(super) struct StreamStart {
 }
 
 impl Hub {
-    /// Creates a hub over a view. Everything that the view contains now counts as published.
+    /// Creates a hub over a view. Everything already in the view is treated as published.
     #[must_use]
     pub fn new(view: View, clock: Clock, settings: FeedLimits) -> Self {
         let reading = clock.reading();
@@ -201,9 +204,9 @@ impl Hub {
         }))
     }
 
-    /// Publishes the events of the entries up to `applied`. Call it in log order, after the view
-    /// contains the entries and before the node counts `applied` towards its freshness. It waits
-    /// only for the hub's lock.
+    /// Publishes the events of the entries up to `applied`. Must be called in log order, after the
+    /// view contains the entries and before the node counts `applied` toward its freshness. Blocks
+    /// only on the hub's lock.
     pub fn publish(&self, applied: LogIndex, events: &[Event]) {
         let items: Vec<RingItem> = self.cluster().map_or_else(Vec::new, |cluster| {
             events
@@ -219,7 +222,7 @@ impl Hub {
                 None
             }
         });
-        // The entry that forms the cluster brings the first keys and the first policy.
+        // The entry that forms the cluster installs both the first keys and the first policy.
         let has_keys = events.iter().any(|it| matches!(it, Event::SigningKeys));
         let policy = has_keys.then(|| self.0.view.read().policy_in_force().clone());
         let mut inner = self.lock();
@@ -228,8 +231,8 @@ impl Hub {
             inner.has_policy = true;
         }
         for event in events {
-            // Record every change: a lease may rely on any of them, and the view contains only the
-            // last.
+            // Record every change, because a lease may rely on any of them and the view contains
+            // only the latest.
             if let Event::Policy { max_staleness_ms } = event {
                 inner
                     .staleness_bounds
@@ -242,8 +245,8 @@ impl Hub {
             inner.know(facts);
         }
         for item in items {
-            // After a restart the log is replayed. Skip what the view already contained when the
-            // hub was created.
+            // The log is replayed after a restart. Skip entries that the view already contained
+            // when the hub was created.
             if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.told)
             {
                 continue;
@@ -278,8 +281,8 @@ impl Hub {
         }
     }
 
-    /// Records how long each revocation took from the leader's timestamp to its publication on this
-    /// node, by cluster time.
+    /// Records the latency of each revocation, from the leader's timestamp to its publication on
+    /// this node, in cluster time.
     fn measure(&self, events: &[Event], facts: HeartbeatFacts) {
         let now = facts.now_at(self.0.clock.boot());
         for event in events {
@@ -290,10 +293,10 @@ impl Hub {
         }
     }
 
-    /// Publishes that a snapshot has replaced all entries up to `applied`. Before any heartbeat
-    /// with the new index, each stream sends the retained revocations that it has not sent, or
-    /// `resync`. Call it after the view contains the snapshot and before the node counts it as
-    /// applied.
+    /// Announces that a snapshot has replaced all entries up to `applied`. Before any heartbeat
+    /// with the new index, each stream sends either the retained revocations that it has not sent
+    /// yet or `resync`. Must be called after the view contains the snapshot and before the node
+    /// treats it as applied.
     pub fn installed(&self, applied: LogIndex) {
         let inherited = self.0.view.read().policy_in_force().clone();
         let mut inner = self.lock();
@@ -311,8 +314,8 @@ impl Hub {
         self.0.wake.send(Urgency::AtOnce);
     }
 
-    /// Publishes a heartbeat. Until the next one, `hello`, the list and responses to
-    /// acknowledgements use the same facts.
+    /// Publishes a heartbeat. Until the next heartbeat, `hello`, the revocation list, and responses
+    /// to acknowledgments are based on the same data.
     pub fn beat(&self, facts: HeartbeatFacts) {
         let cluster = self.cluster();
         let facts = facts.within(self.max_staleness_ms());
@@ -331,8 +334,8 @@ impl Hub {
         self.end_useless(facts.now);
     }
 
-    /// Ends the streams whose API key was revoked, replaced or has expired. Every heartbeat calls
-    /// this too, because keys also expire by time, and a snapshot carries no events.
+    /// Closes the streams whose API key has been revoked or replaced, or has expired. This also
+    /// runs on every heartbeat, because neither expiration nor a snapshot produces an event.
     fn end_useless(&self, now: Moment) {
         let keys = self.lock().stream_registry.keys();
         let useless: HashSet<SecretHash> = {
@@ -347,11 +350,11 @@ impl Hub {
         }
     }
 
-    /// Enters a subscriber for [`Hub::subscribe`].
+    /// Registers a subscriber on behalf of [`Hub::subscribe`].
     pub(super) fn admit(&self, subscription: Subscription) -> Result<StreamStart, SubscribeError> {
         let cluster = self.cluster().ok_or(SubscribeError::NotFormed)?;
         let reading = self.0.clock.reading();
-        // If revocations are deleted after this read, the stream notices it when it reads the
+        // If revocations are deleted after this read, the stream detects that when it reads the
         // backlog.
         let floor = self.0.view.read().revocations_floor();
         let max_staleness_ms = self.max_staleness_ms();
@@ -379,8 +382,8 @@ impl Hub {
                 course.confirm = Some(inner.confirming);
             }
         }
-        // A client that was disconnected missed the `keys` event, and the backlog contains only
-        // revocations.
+        // A client that was disconnected may have missed a `keys` event, and the backlog contains
+        // only revocations.
         let keys = course
             .resumes_below(inner.keys_changed)
             .then(|| frame::keys().with_id());
@@ -405,23 +408,23 @@ impl Hub {
         })
     }
 
-    /// Returns a receiver that is signalled whenever streams may have something to send. Get it
-    /// before the first [`Stream::try_next`](super::Stream::try_next), so that no signal is missed.
+    /// Returns a receiver that is signaled whenever streams may have something to send. Obtain it
+    /// before the first [`Stream::try_next`](super::Stream::try_next) so that no signal is missed.
     #[must_use]
     pub fn signals(&self) -> Signals {
         self.0.wake.subscribe()
     }
 
-    /// The interval between two heartbeats, milliseconds.
+    /// The interval between heartbeats, in milliseconds.
     #[must_use]
     pub fn heartbeat_ms(&self) -> u64 {
         self.0.settings.heartbeat_ms
     }
 
-    /// Returns the index that must be published before a subscriber may hear that the node is
-    /// fresh. A verifier that accepts while stale gets no lease until the replicated state records
-    /// this mode for its API key; from then on, every node can name it (G4). `None` if the state
-    /// does not record it yet.
+    /// Returns the index that must be published before a subscriber may be told that the node is
+    /// fresh. A verifier that accepts JWTs while stale gets no lease until the replicated state
+    /// records that mode for its API key, so that every node can report it (G4). Returns `None` if
+    /// the mode is not recorded yet.
     pub(super) fn fresh_from(
         &self,
         key_name: &str,
@@ -437,10 +440,11 @@ impl Hub {
             .map(|_| state.last_applied())
     }
 
-    /// Records that a subscriber applied everything up to `index`, `held_ms` ago by its own clock.
+    /// Records that a subscriber applied everything up to `index`, `held_ms` ago according to its
+    /// own clock.
     ///
     /// # Errors
-    /// This API key has no such stream here, or `index` was never published.
+    /// This API key has no such stream on this node, or `index` has not been published.
     pub(crate) fn ack(
         &self,
         subscriber: &str,
@@ -464,15 +468,15 @@ impl Hub {
         self.note_lowest(&inner);
         let facts = inner.facts;
         drop(inner);
-        // 0 means that the verifier's state at the start of the stream was unknown. Then the delay
-        // is unknown too.
+        // 0 means that the verifier's position at the start of the stream was unknown, in which
+        // case the latency is unknown too.
         if let Some(before) = before.filter(|before| (1..index).contains(before)) {
             self.measure_ack(before, index, held_ms, facts);
         }
         Ok(())
     }
 
-    /// Records how long the newest revocation in this acknowledgement took, from the leader's
+    /// Records the latency of the newest revocation in this acknowledgment, from the leader's
     /// timestamp until the verifier applied it.
     fn measure_ack(&self, before: LogIndex, index: LogIndex, held_ms: u64, facts: HeartbeatFacts) {
         let now = facts.now_at(self.0.clock.boot());
@@ -489,8 +493,8 @@ impl Hub {
         }
     }
 
-    /// The members of a heartbeat as of now, for a response that echoes a nonce. Call it after the
-    /// request has arrived.
+    /// Returns the current heartbeat fields for a response that echoes a nonce. Must be called
+    /// after the request has arrived.
     #[must_use]
     pub(crate) fn pulse(&self) -> Pulse {
         let reading = self.0.clock.reading();
@@ -504,7 +508,7 @@ impl Hub {
         self.lock().told
     }
 
-    /// The current statistics.
+    /// Returns the current statistics.
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let inner = self.lock();
@@ -536,8 +540,8 @@ impl Hub {
         }
     }
 
-    /// Ends every stream and refuses new ones, because the node is shutting down. Clients resume on
-    /// another node from their position.
+    /// Closes all streams and rejects new ones because the node is shutting down. Clients resume
+    /// from their last position on another node.
     pub fn close_all(&self) {
         self.0.closed.store(true, Ordering::SeqCst);
         self.0.wake.send(Urgency::AtOnce);
@@ -560,7 +564,7 @@ impl Hub {
         self.note_lowest(&inner);
     }
 
-    /// The largest `max_staleness` that a lease may rely on at `now`, milliseconds.
+    /// The largest `max_staleness` that a lease may rely on at `now`, in milliseconds.
     #[must_use]
     pub(crate) fn lease_bound_ms(&self, now: BootTime) -> u64 {
         let earlier_ms = {
@@ -585,7 +589,7 @@ impl Hub {
             .send_if_modified(|known| std::mem::replace(known, lowest) != lowest);
     }
 
-    /// Asks all streams, once, to acknowledge everything up to `index`.
+    /// Asks all streams to acknowledge everything up to `index`, unless they were already asked.
     pub(super) fn ask_for_acks(&self, index: LogIndex) {
         let mut inner = self.lock();
         if inner.confirming >= index {
@@ -613,15 +617,15 @@ impl Hub {
         }
     }
 
-    /// The number of verifiers with an open stream: first those that refuse or ask while stale,
-    /// then those that accept.
+    /// Returns two counts of verifiers with an open stream: those that reject JWTs or ask a node
+    /// while stale, and those that accept JWTs while stale.
     #[must_use]
     pub(crate) fn followers(&self) -> (u64, u64) {
         self.lock().leases.followers()
     }
 
-    /// The number of verifiers with an open stream that do not know changes: they accept the older
-    /// JWTs of a changed session until these expire.
+    /// The number of verifiers with an open stream that do not support session changes. They keep
+    /// accepting a changed session's older JWTs until those expire.
     #[must_use]
     pub(crate) fn without_changes(&self) -> u64 {
         let inner = self.lock();
@@ -640,8 +644,8 @@ impl Hub {
         &self.0.clock
     }
 
-    /// Returns at most `max` items from `place` on. It takes no lock if there is nothing new, which
-    /// is the usual case: each delivery is followed by such a call.
+    /// Returns at most `max` items starting at `place`. Takes no lock if there is nothing new,
+    /// which is the common case because every delivery is followed by another call.
     pub(super) fn items_from(&self, place: Place, max: usize) -> Look {
         if self.0.head.is_at(place) {
             return Look::Items(Vec::new());
@@ -656,15 +660,15 @@ impl Hub {
         }
     }
 
-    /// Counts a `resync`, and returns where the stream continues after it.
+    /// Counts a `resync` and returns the position from which the stream continues.
     pub(super) fn resync(&self) -> (LogIndex, Place) {
         self.0.counts.resyncs.fetch_add(1, Ordering::Relaxed);
         let inner = self.lock();
         (inner.told, inner.ring.head())
     }
 
-    /// The index for which a caller waits for acknowledgements, if any. A stream that skipped
-    /// frames may have missed the `confirm` frame.
+    /// The index for which a caller is waiting for acknowledgments, if any. A stream that skipped
+    /// frames needs this because it may have missed the `confirm` frame.
     pub(super) fn confirming(&self) -> Option<LogIndex> {
         let waiting = self.0.lowest.receiver_count() > 0;
         waiting
@@ -718,7 +722,7 @@ fn subscriber_id(node: NodeId) -> String {
     format!("{node}-{}", dice::nonce())
 }
 
-/// The node with the stream of this subscriber; `None` if the id is malformed.
+/// Returns the node that serves this subscriber's stream, or `None` if the ID is malformed.
 #[must_use]
 pub(crate) fn node_of_subscriber(subscriber: &str) -> Option<NodeId> {
     subscriber.split_once('-')?.0.parse().ok()

@@ -1,13 +1,13 @@
-//! The leases of verifiers that follow this node's streams, or followed them recently: which
-//! verifiers may still accept a revoked session (G4).
+//! Tracks the leases of verifiers that follow this node's streams, or did so recently, to determine
+//! which of them may still accept a revoked session (G4).
 //!
-//! The heartbeats of a stream renew the verifier's lease. While the stream is open,
-//! acknowledgements show what the verifier has applied. After the stream has closed, no
-//! acknowledgement can arrive, so the verifier counts until its last possible lease has expired. A
-//! confirmation is early only if every lease is accounted for; in case of doubt, it waits for the
-//! timer.
+//! A stream's heartbeats renew the verifier's lease. While the stream is open, acknowledgments show
+//! what the verifier has applied. Once it has closed, no acknowledgment can arrive, so the verifier
+//! is counted until its last possible lease has expired. A confirmation completes early only if
+//! every lease is accounted for; otherwise, it waits for the timer.
 //!
-//! This code is pure: time and policy are arguments. Each node answers only for its own streams.
+//! This code is pure: time and policy are arguments. Each node is responsible only for its own
+//! streams.
 
 use super::subscribers::StaleMode;
 use curfew_model::domain::LogIndex;
@@ -70,7 +70,7 @@ pub enum AckStatus {
     Complete,
     /// A verifier with an open stream has not acknowledged the entry.
     Acks,
-    /// The answer is unknown before this time; new streams may open until then.
+    /// The status is unknown until this time, because new streams may still open.
     Until(BootTime),
 }
 
@@ -429,7 +429,7 @@ impl StalenessBounds {
         }
     }
 
-    /// The largest bound that a lease may rely on at `now`, milliseconds.
+    /// The largest bound that a lease may rely on at `now`, in milliseconds.
     #[must_use]
     pub fn at(&self, now: BootTime) -> u64 {
         self.past

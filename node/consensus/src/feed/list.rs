@@ -1,4 +1,4 @@
-//! The list of revocations that a verifier must still know, in pages. A verifier starts with it.
+//! The paginated list of revocations that are still relevant. A verifier loads it at startup.
 
 use super::frame::ListedRevocation;
 use super::hub::Hub;

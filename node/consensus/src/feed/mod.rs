@@ -1,14 +1,16 @@
-//! The feed: sends every revocation that this node has applied, in order, to all subscribers (G8).
+//! The revocation feed, which sends every revocation that this node has applied to all subscribers,
+//! in order (G8).
 //!
 //! All streams share one bounded ring of encoded frames. A stream that falls behind the ring reads
-//! the missed revocations from the replicated state, which retains them. So a slow subscriber costs
-//! no memory and delays no other subscriber, and no revocation is skipped silently. If the state
-//! has already deleted a missed revocation, the stream sends `resync`.
+//! the missed revocations from the replicated state, which retains them. As a result, a slow
+//! subscriber uses no extra memory and delays no other subscriber, and no revocation is silently
+//! skipped. If the state has already deleted a missed revocation, the stream sends `resync`.
 //!
-//! This module does not know HTTP, actors or Raft. Its callers report what was applied
-//! ([`Hub::publish`], [`Hub::installed`]) and how fresh the node is ([`Hub::beat`]);
-//! [`Stream::try_next`] returns bytes, and [`Hub::signals`] says when to call it. The JSON types are
-//! part of the HTTP contract. They are here because each frame is encoded once for all streams.
+//! This module is independent of HTTP, actors, and Raft. Callers report what was applied
+//! ([`Hub::publish`], [`Hub::installed`]) and how fresh the node is ([`Hub::beat`]).
+//! [`Stream::try_next`] returns bytes, and [`Hub::signals`] indicates when to call it. The JSON
+//! types are part of the HTTP contract, but live here because each frame is encoded once for all
+//! streams.
 
 mod confirm;
 mod cursor;

@@ -1,4 +1,4 @@
-//! The freshness of this node, as heartbeats report it (G2).
+//! This node's freshness, as reported in heartbeats (G2).
 
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{LogIndex, Moment};
@@ -62,8 +62,8 @@ impl HeartbeatFacts {
         }
     }
 
-    /// Lowers the bound to that of the present policy. Facts from before the cluster has formed
-    /// have the default bound, and no confirmation waits for such a lease (G4).
+    /// Lowers the bound to the current policy's. Data sampled before the cluster formed has the
+    /// default bound, and no confirmation would wait for a lease of that length (G4).
     pub(super) fn within(self, max_staleness_ms: u64) -> Self {
         Self {
             max_staleness_ms: self.max_staleness_ms.min(max_staleness_ms),

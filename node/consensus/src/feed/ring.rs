@@ -1,4 +1,5 @@
-//! The most recent frames, shared by all streams. Each stream only stores its place in the ring.
+//! A ring buffer of the most recent frames, shared by all streams. Each stream stores only its
+//! position in the ring.
 
 use super::frame::{Frame, RevocationFrames};
 use curfew_model::domain::LogIndex;

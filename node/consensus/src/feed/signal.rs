@@ -1,4 +1,4 @@
-//! Tells the readers of the ring that there is something new, and whether it can wait.
+//! Notifies the ring's readers of new frames and of how urgent they are.
 
 use tokio::sync::watch;
 

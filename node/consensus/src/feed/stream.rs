@@ -17,8 +17,8 @@ use std::task::Poll;
 pub(super) const PAGE_ENTRIES: usize = 500;
 /// Number of items per read of the ring.
 const LOOK_ITEMS: usize = 64;
-/// How long a client may be ahead of this node before it gets a `resync`, milliseconds. The time is
-/// measured by counting heartbeats.
+/// How long a client may be ahead of this node before it gets a `resync`, in milliseconds. The time
+/// is measured by counting heartbeats.
 const AHEAD_MAX_MS: u64 = 5_000;
 
 /// The frames for one subscriber, in order. Dropping the stream unsubscribes.
@@ -26,7 +26,8 @@ pub struct Stream {
     hub: Hub,
     me: Arc<Subscriber>,
     course: StreamCursor,
-    /// From this index on the subscriber may hear that the node is fresh; see [`Hub::fresh_from`].
+    /// The first index at which the subscriber may be told that the node is fresh; see
+    /// [`Hub::fresh_from`].
     fresh_from: Option<LogIndex>,
     /// Frames that are ready to send: at most one page and a few more.
     ready: VecDeque<Bytes>,

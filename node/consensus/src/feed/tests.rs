@@ -1,4 +1,4 @@
-//! Tests of the feed over a real state: no revocation is missed, repeated or sent too early.
+//! Tests the feed against a real state: no revocation is missed, repeated, or sent too early.
 
 mod confirm;
 mod keys;

@@ -1,10 +1,10 @@
-//! Consensus: proposals, read barriers, freshness and membership. Only this module uses openraft.
+//! Consensus: proposals, read barriers, freshness, and membership. Only this module uses openraft.
 //!
 //! Consensus has its own runtime, so that it and HTTP cannot starve each other. This module does
 //! not depend on HTTP, actors or tokens. It reports applied entries to the rest of the node through
 //! [`Listener`].
 //!
-//! There are three parts, and each calls only those below it:
+//! There are three layers, and each calls only those below it:
 //! - `cluster`: what the rest of the node uses: writes, read barriers, confirmations, membership,
 //!   status.
 //! - `peers`: the encrypted protocol between the nodes.

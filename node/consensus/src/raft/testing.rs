@@ -90,7 +90,7 @@ impl Plan {
         Self { can_init, ..self }
     }
 
-    /// Gives the node another clock than that of the system.
+    /// Replaces the system clock for this node.
     pub(crate) fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
@@ -112,7 +112,7 @@ impl Plan {
         }
     }
 
-    /// Runs the node on a runtime of its own, so that [`TestNode::stop`] can stop it.
+    /// Runs the node on a dedicated runtime, so that [`TestNode::stop`] can stop it.
     pub(crate) fn on(self, runtime: &Runtime) -> Self {
         Self {
             runtime: Some(runtime.handle().clone()),

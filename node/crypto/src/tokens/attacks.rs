@@ -1,6 +1,6 @@
-//! Attacks that have broken other JWT verifiers. Each must be refused for the expected reason.
+//! Attacks that have broken other JWT verifiers. Each must be rejected for the expected reason.
 //! Where the attack allows it, the token is signed with this cluster's own key, so that only the
-//! attacked rule can refuse it. Each test has a group of similar attacks. The groups 1, 2 and 11
+//! rule under test can reject it. Each test covers a group of similar attacks. Groups 1, 2, and 11
 //! are in `algorithms.rs`.
 
 mod algorithms;

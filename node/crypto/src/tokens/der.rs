@@ -11,7 +11,7 @@ pub(super) const BIT_STRING: u8 = 0x03;
 /// The tag of a SEQUENCE.
 pub(super) const SEQUENCE: u8 = 0x30;
 
-/// Reads the values in a piece of DER, one after the other.
+/// Reads consecutive DER values from a byte slice.
 pub(super) struct DerReader<'a>(&'a [u8]);
 
 impl<'a> DerReader<'a> {
@@ -62,10 +62,10 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     shortest.then_some((length, rest))
 }
 
-/// Writes a value that consists of these parts, one after the other.
+/// Writes a value whose content is the concatenation of `parts`.
 ///
 /// # Panics
-/// When the parts have more than 65,535 bytes together.
+/// If the parts total more than 65,535 bytes.
 pub(super) fn write(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a key is shorter than 64 KiB");

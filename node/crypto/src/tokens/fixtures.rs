@@ -1,5 +1,5 @@
-//! Shared by the tests of this module: the keys of a cluster, a session, and functions that sign
-//! any text with the signing key.
+//! Test fixtures for this module: a cluster's keys, a session, and functions that sign any string
+//! with the signing key.
 
 use super::{Expect, Mint, SigningKeys, first_keyring};
 use crate::secret::{ClusterSecret, SecretRing};
@@ -99,7 +99,7 @@ pub(super) fn expect() -> Expect<'static> {
     }
 }
 
-/// The names and the JSON texts of an object's members, in order.
+/// The names and JSON values of an object's fields, in order.
 pub(super) type Members = Vec<(&'static str, String)>;
 
 pub(super) fn header(kid: &str) -> Members {
@@ -158,7 +158,7 @@ pub(super) fn sign(keys: &SigningKeys, header: &[u8], payload: &[u8]) -> String 
     sign_text(keys, &format!("{}.{}", encode(header), encode(payload)))
 }
 
-/// Signs a text as it is.
+/// Signs a string verbatim.
 pub(super) fn sign_text(keys: &SigningKeys, message: &str) -> String {
     format!(
         "{message}.{}",

@@ -1,5 +1,5 @@
-//! Reads the JWTs of login providers, and checks them against a provider's public keys. The caller
-//! judges the claims.
+//! Parses JWTs from identity providers and verifies them against the provider's public keys. The
+//! caller validates the claims.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -27,7 +27,7 @@ pub enum ForeignError {
     /// The header names extensions that a reader must understand.
     #[error("has the crit header, which Curfew does not support")]
     Critical,
-    /// The document is no key set.
+    /// The document is not a JSON Web Key Set.
     #[error("is not a JSON Web Key Set")]
     NoKeySet,
     /// No key of the set can check a signature, or too many can.

@@ -1,5 +1,5 @@
-//! The opened keyring: the keys that sign and verify, and the published documents. It is decoded
-//! once and shared by all threads.
+//! The decrypted keyring: the signing and verification keys, and the published documents. It is
+//! decoded once and shared by all threads.
 
 use super::private::PrivateKey;
 use super::public;
@@ -70,8 +70,8 @@ struct RememberedJwts {
     next_epoch: AtomicU64,
 }
 
-/// How many verified JWTs are remembered. A remembered JWT need not be verified again. Each takes
-/// up to 1 KB, beside the JWT itself if another node minted it.
+/// The capacity of the cache of verified JWTs, which skip signature verification. Each entry takes
+/// up to 1 KB, plus the JWT itself if another node minted it.
 const SEEN_MAX: usize = 65_536;
 
 /// The key that signs.

@@ -1,4 +1,4 @@
-//! Makes signing keys.
+//! Generates signing keys.
 
 use super::public;
 use crate::secret::SecretRing;

@@ -1,5 +1,5 @@
-//! Makes JWTs. A JWT is a signed statement that a session was active when the JWT was made (RFC
-//! 9068, with `sid` and `rev`).
+//! Mints JWTs. A JWT is a signed statement that a session was active when the JWT was issued. The
+//! format is RFC 9068, plus the `sid` and `rev` claims.
 
 use super::keys::signature_chars;
 use super::{SigningKeys, VerifiedJwt};
@@ -12,14 +12,13 @@ use serde_json::{Map, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest JWT that is made, bytes. It leaves room for the largest claims that a session may
-/// have. The whole JWT fits into one header line of common proxies (8 KiB in nginx and Apache).
+/// The maximum length of a minted JWT, in bytes. This leaves room for a session's largest allowed
+/// claims, and still fits in one header line of common proxies (8 KiB in nginx and Apache).
 pub const MINTED_MAX_BYTES: usize = 8_000;
 
-/// Claims that a session's own claims must not replace, sorted by name. They are the registered
-/// claims of RFC 7519 section 4.1, the claims that Curfew sets, and claims that would turn the JWT
-/// into something else: bound to a key, used on behalf of another user, an event, or an entry of a
-/// status list.
+/// Claims that a session's custom claims must not override, sorted by name. These are the
+/// registered claims of RFC 7519 section 4.1, the claims that Curfew sets, and claims that would
+/// change the JWT's meaning: key binding, delegation, security events, and status lists.
 pub const RESERVED_CLAIMS: &[&str] = &[
     "acr",
     "act",
@@ -44,84 +43,84 @@ pub const RESERVED_CLAIMS: &[&str] = &[
     "sub_id",
 ];
 
-/// Why no JWT could be made.
+/// The reason a JWT could not be minted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MintError {
     /// The cluster has no signing key.
     #[error("there is no signing key")]
     NoSigningKey,
-    /// The session's absolute expiry has passed.
+    /// The session's absolute expiration time has passed.
     #[error("the session has expired")]
     Expired,
-    /// The JWT would be too long. Holds its length in bytes.
+    /// The JWT would be too long. Contains its length in bytes.
     #[error("the JWT would be {0} bytes long; at most {MINTED_MAX_BYTES} are allowed")]
     TooLarge(usize),
-    /// The session's own claims are not a valid and unambiguous JSON object.
+    /// The session's custom claims are not a valid and unambiguous JSON object.
     #[error("the claims of the session cannot be read: {0}")]
     Claims(JsonError),
-    /// The session has no user: only a login gives a JWT.
+    /// The session is anonymous, and anonymous sessions have no JWT.
     #[error("the session has no user")]
     NoUser,
     /// The session has no audience.
     #[error("the session has no audience")]
     NoAudience,
-    /// The signing key failed to sign.
+    /// The signing operation failed.
     #[error("the signing key failed to sign the JWT")]
     Signing,
 }
 
-/// What a JWT is made from.
+/// The inputs for minting a JWT.
 #[derive(Clone, Copy, Debug)]
 pub struct Mint<'a> {
-    /// `iss`.
+    /// The `iss` claim.
     pub issuer: &'a str,
-    /// The session that the JWT is about. The caller must make sure that it is active.
+    /// The session that the JWT represents. The caller must ensure that it is active.
     pub session: &'a Session,
-    /// The lifetime of the JWT, and which factors reach which assurance level.
+    /// Determines the JWT's TTL and the factors required for each assurance level.
     pub policy: &'a Policy,
-    /// Cluster time.
+    /// The current cluster time.
     pub now: Moment,
-    /// Random bytes, new for each JWT.
+    /// Random bytes for the `jti` claim, unique to each JWT.
     pub jti: [u8; 16],
 }
 
-/// A JWT that a caller has presented.
+/// A JWT presented by a caller.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldJwt<'a> {
-    /// Its text.
+    /// The encoded JWT.
     pub jwt: &'a str,
-    /// Its claims, as verified.
+    /// Its verified claims.
     pub says: &'a VerifiedJwt,
 }
 
-/// A JWT and its main properties.
+/// A minted JWT and the metadata needed to decide whether it can be reused.
 #[derive(Clone)]
 pub struct Minted {
-    /// The text that its holder presents.
+    /// The encoded JWT.
     pub jwt: Arc<str>,
-    /// Its `iat`.
+    /// The `iat` claim.
     pub issued_at: Moment,
-    /// Its `exp`.
+    /// The `exp` claim.
     pub expires_at: Moment,
-    /// The key that signed it.
+    /// The ID of the key that signed it.
     pub kid: Arc<str>,
-    /// The version of the session record that it was made from.
+    /// The version of the session record that it was minted from.
     pub version: u64,
 }
 
 impl Minted {
-    /// Whether this JWT can be returned again instead of a new one. More than half of its lifetime
-    /// must be left, and the current signing key must have signed it.
+    /// Whether this JWT can be reused instead of minting a new one. More than half of its lifetime
+    /// must remain, and it must have been signed by the current signing key.
     ///
-    /// The JWT must also be made from this version of the session record. A JWT from an earlier
-    /// version lacks the latest changes. A JWT from a later version shows changes that a caller
-    /// with this version does not know.
+    /// It must also have been minted from exactly this version of the session record. A JWT from an
+    /// earlier version lacks the latest changes, and one from a later version exposes changes that
+    /// the caller has not seen.
     #[must_use]
     pub fn serves(&self, session: &Session, signing_kid: &str, now: Moment) -> bool {
         now < self.serves_until() && &*self.kid == signing_kid && self.version == session.version
     }
 
-    /// When half of its lifetime is over.
+    /// The time at which half of the JWT's lifetime has elapsed.
     #[must_use]
     pub fn serves_until(&self) -> Moment {
         self.issued_at
@@ -146,8 +145,8 @@ impl fmt::Debug for Minted {
 }
 
 impl SigningKeys {
-    /// Makes a JWT. Its lifetime comes from the policy. It ends at the latest in the second in
-    /// which the session expires.
+    /// Mints a JWT. The policy determines its TTL, but it expires no later than the second in which
+    /// the session expires.
     ///
     /// # Errors
     /// See [`MintError`].
@@ -173,8 +172,8 @@ impl SigningKeys {
         })
     }
 
-    /// Turns a [`VerifiedJwt`] into a [`Minted`], as if this node had made it. `None` if its payload
-    /// differs in any byte from the one that `mint` would have given at that time.
+    /// Converts a [`VerifiedJwt`] into a [`Minted`], as if this node had minted it. Returns `None`
+    /// unless its payload is byte-for-byte what `mint` would have produced at that time.
     #[must_use]
     pub fn recognise(&self, held: HeldJwt<'_>, mint: Mint<'_>) -> Option<Minted> {
         let HeldJwt { jwt, says } = held;
@@ -201,13 +200,13 @@ impl SigningKeys {
         })
     }
 
-    /// Checks, without signing, whether a JWT from `mint` would be short enough. The caller asks
-    /// this before it starts or changes a session, with a `rev` that is at least as large as the
-    /// one that the session will get. The longest signature must fit, so that a change of algorithm
-    /// leaves no session without a JWT.
+    /// Checks, without signing, that a JWT minted from `mint` would be within the size limit. Call
+    /// this before creating or changing a session, with a `rev` at least as large as the one that
+    /// the session will get. The check assumes the longest signature, so that switching algorithms
+    /// cannot leave a session without a JWT.
     ///
     /// # Errors
-    /// The errors of [`mint`](Self::mint).
+    /// The same as [`mint`](Self::mint).
     pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
         let (iat, exp) = iat_and_exp(&mint)?;
@@ -229,12 +228,13 @@ fn base64_len(bytes: usize) -> usize {
     base64::encoded_len(bytes, false).unwrap_or(usize::MAX)
 }
 
-/// More bytes than a payload has without its texts: names, numbers and ids.
+/// An upper bound on the fixed part of a payload: claim names, numbers, and IDs.
 const PAYLOAD_FRAME_BYTES: usize = 400;
-/// The most bytes that JSON needs for one byte of a text: `\u0000`.
+/// The maximum size of one byte after JSON escaping, as in `\u0000`.
 const ESCAPED_BYTES_MAX: usize = 6;
 
-/// A bound on the length of the payload, without writing it. `None` if writing it might fail.
+/// Returns an upper bound on the payload's length without serializing it, or `None` if
+/// serialization might fail.
 fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
     let session = mint.session;
     if session.claims != "{}" || session.audience.is_empty() {
@@ -245,16 +245,16 @@ fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
         .chain(session.audience.iter().map(String::as_str))
         .chain(session.factors.iter().map(|factor| factor.method.as_str()))
         .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
-    // One byte more for each text covers its quotes and its comma.
+    // One extra byte per string, once multiplied, covers its quotes and comma.
     let bytes: usize = texts.map(|text| text.len() + 1).sum();
     Some(PAYLOAD_FRAME_BYTES + ESCAPED_BYTES_MAX * bytes)
 }
 
-/// The claims that a JWT of the session would have, without `jti`, for a caller that holds the
-/// session token. `exp` is the time at which the session ends if it is not used again.
+/// Returns the claims that the session's JWT would contain, except `jti`, for a caller that holds
+/// the session token. `exp` is the time at which the session expires if it is not used again.
 ///
 /// # Errors
-/// As [`SigningKeys::mint`].
+/// The same as [`SigningKeys::mint`].
 pub fn said_of(mint: &Mint<'_>) -> Result<Map<String, Value>, MintError> {
     let (from, until) = (
         mint.session.started_at.unix_seconds(),
@@ -280,16 +280,16 @@ fn check_length(message_bytes: usize, signature_chars: usize) -> Result<(), Mint
     }
 }
 
-/// `iat` and `exp`, whole seconds. The lifetime counts from the backdated `iat`, because nodes and
-/// verifiers refuse a JWT that claims a longer lifetime than the policy allows.
+/// Returns `iat` and `exp` in whole seconds. The lifetime is measured from the backdated `iat`,
+/// because nodes and verifiers reject a JWT whose lifetime exceeds the policy's limit.
 fn iat_and_exp(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
     if mint.session.expires_at <= mint.now {
         return Err(MintError::Expired);
     }
     let now = mint.now.unix_seconds();
     let iat = now.saturating_sub(backdate_seconds(mint));
-    // `exp` is never after the session's absolute expiry. The exception is the last second, in
-    // which the session is still active.
+    // `exp` never exceeds the session's absolute expiration, except during the session's final
+    // second, when it is rounded up so that the JWT is still usable.
     let last = mint
         .session
         .expires_at
@@ -298,9 +298,9 @@ fn iat_and_exp(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
     Ok((iat, iat.saturating_add(ttl_seconds(mint)).min(last)))
 }
 
-/// The lifetime of the JWT, at most half of the idle time-out. An idle session ends without a
-/// revocation, so its JWT must not stay valid for much longer. The policy's own idle time-out is at
-/// least two JWT lifetimes.
+/// The JWT's TTL, capped at half of the idle timeout. An idle session expires without a revocation,
+/// so its JWT must not remain valid much longer. The policy's own idle timeout is at least twice
+/// the JWT TTL.
 fn ttl_seconds(mint: &Mint<'_>) -> u64 {
     let idle = mint
         .session
@@ -309,8 +309,8 @@ fn ttl_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.jwt_ttl_seconds.min(idle)
 }
 
-/// How far `iat` lies in the past. Most JWT libraries refuse an `iat` in the future, many without
-/// any leeway. A verifier with a slow clock would refuse a new JWT. The policy's leeway says how
+/// How far to backdate `iat`. Most JWT libraries reject an `iat` in the future, many without any
+/// leeway, so a service with a slow clock would reject a new JWT. The policy's leeway specifies how
 /// slow a clock may be. A short-lived JWT loses at most a quarter of its lifetime.
 fn backdate_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.leeway_seconds.min(ttl_seconds(mint) / 4)
@@ -320,7 +320,7 @@ fn moment_of(seconds: u64) -> Moment {
     Moment(0).plus_ms(seconds.saturating_mul(1000))
 }
 
-/// The claims, in the order in which they are written.
+/// The claims, in serialization order.
 #[derive(Serialize)]
 struct MintedClaims<'a> {
     iss: &'a str,
@@ -335,24 +335,24 @@ struct MintedClaims<'a> {
     auth_time: u64,
     acr: Acr,
     amr: Vec<&'a str>,
-    /// The last change of the session that was to apply at once. Verifiers refuse the JWTs from
-    /// before it.
+    /// The session's most recent change that had to apply immediately. Verifiers reject JWTs from
+    /// before that change.
     #[serde(skip_serializing_if = "Option::is_none")]
     curfew_change: Option<u64>,
-    /// Who acts as the user in this session (RFC 8693, section 4.1).
+    /// The staff member who is impersonating the user (RFC 8693, section 4.1).
     #[serde(skip_serializing_if = "Option::is_none")]
     act: Option<ActClaim<'a>>,
     #[serde(flatten)]
     own: Map<String, Value>,
 }
 
-/// `act`.
+/// The `act` claim.
 #[derive(Serialize)]
 struct ActClaim<'a> {
     sub: &'a str,
 }
 
-/// `aud`: a string for one audience, an array for several (RFC 7519 section 4.1.3).
+/// The `aud` claim: a string for one audience, or an array for several (RFC 7519 section 4.1.3).
 #[derive(Serialize)]
 #[serde(untagged)]
 enum AudienceClaim<'a> {
@@ -395,7 +395,8 @@ fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
     }
 }
 
-/// When the user last proved a factor, or the start of the session if no factor is recorded.
+/// The time of the most recent authentication factor, or the session's creation time if it has no
+/// factors.
 fn auth_time(session: &Session) -> Moment {
     session
         .factors
@@ -405,7 +406,7 @@ fn auth_time(session: &Session) -> Moment {
         .unwrap_or(session.started_at)
 }
 
-/// The methods of the factors, each once, in the order in which they first appear.
+/// The factors' distinct methods, in order of first appearance.
 fn methods(session: &Session) -> Vec<&str> {
     let mut methods = Vec::new();
     for factor in &session.factors {
@@ -416,8 +417,8 @@ fn methods(session: &Session) -> Vec<&str> {
     methods
 }
 
-/// The session's own claims without reserved ones. Callers refuse reserved claims earlier, but a
-/// signed JWT must not depend on that.
+/// Returns the session's custom claims without any reserved ones. Callers reject reserved claims
+/// earlier, but the safety of a signed JWT must not depend on that.
 fn own_claims(session: &Session) -> Result<Map<String, Value>, MintError> {
     if session.claims == "{}" {
         return Ok(Map::new());
@@ -604,8 +605,8 @@ mod tests {
         }
     }
 
-    /// A verifier without leeway refuses an `iat` in its future. Its clock may be slow by the
-    /// policy's leeway.
+    /// A verifier without leeway rejects an `iat` in its future, and its clock may be slow by up to
+    /// the policy's leeway.
     #[test]
     fn slow_clock_without_leeway_accepts_a_fresh_jwt() {
         let keys = keys();
@@ -651,8 +652,8 @@ mod tests {
             expires_at: NOW.plus_ms(ms),
             ..session()
         };
-        // `NOW` is half a second after a whole second. So a session that ends in 1,499 ms contains
-        // only one more full second.
+        // `NOW` is half a second past a whole second, so a session that expires in 1,499 ms reaches
+        // only one more whole second.
         for (left_ms, life_seconds) in [
             (86_400_000, 295),
             (295_000, 295),
@@ -769,7 +770,7 @@ mod tests {
         }
     }
 
-    /// A session that fits now still gets its JWT after any change of algorithm.
+    /// A session within the size limit can still get a JWT after any change of algorithm.
     #[test]
     fn fitting_session_gets_jwt_under_every_algorithm() {
         let policy = Policy::default();
@@ -824,7 +825,7 @@ mod tests {
         }
     }
 
-    /// The limit is exact: one more byte of claims is refused.
+    /// The limit is exact: one more byte of claims is rejected.
     #[test]
     fn longest_jwt_reaches_the_size_limit() {
         let (keys, policy) = (keys_of(Alg::Rs256(())), Policy::default());

@@ -4,9 +4,9 @@
 //! time and random bytes. Nothing here reads a clock, a disk or the network, and nothing here knows
 //! whether a session is active.
 //!
-//! `curfew_verifier::jwt` decides what a valid JWT looks like. Nodes and verifiers share that code.
-//! This module adds what only a node knows: which of its keys still verify, and which JWTs it has
-//! made itself.
+//! `curfew_verifier::jwt`, which nodes and verifiers share, defines what a valid JWT looks like.
+//! This module adds what only a node knows: which of its keys are still valid for verification, and
+//! which JWTs it minted itself.
 
 mod api_key;
 mod der;

@@ -1,8 +1,8 @@
 //! Private keys that are ready to sign.
 //!
-//! `jsonwebtoken` signs with ES256 and EdDSA. Its signer holds the parsed key but is not `Send`, so
-//! each thread makes its own. Its RSA signer parses the key for every signature, so RS256 calls
-//! aws-lc directly. docs/contribute/decisions.md has the figures.
+//! `jsonwebtoken` signs ES256 and EdDSA. Its signer holds the parsed key but is not `Send`, so each
+//! thread creates its own. Its RSA signer parses the key for every signature, so RS256 calls aws-lc
+//! directly. See docs/contribute/decisions.md for measurements.
 
 use super::public;
 use aws_lc_rs::rand::SystemRandom;

@@ -11,7 +11,7 @@ use std::fmt;
 pub struct SessionToken([u8; 32]);
 
 impl SessionToken {
-    /// Takes random bytes from `dice`.
+    /// Creates a token from random bytes that the caller has generated.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
@@ -81,8 +81,8 @@ pub fn hash_of_key(key: &[u8]) -> TokenHash {
     std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_of_presented)
 }
 
-/// The bytes of a session id that belongs to no session, derived from a text that is not a valid
-/// session id. The same text always gives the same bytes.
+/// Derives a session ID that belongs to no session from a string that is not a valid session ID.
+/// The same string always produces the same bytes.
 #[must_use]
 pub fn nobodys_id(text: &str) -> [u8; 16] {
     let hash = sha256(text.as_bytes());

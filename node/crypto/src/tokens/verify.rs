@@ -1,9 +1,9 @@
 //! Verifies JWTs. Applies the rules of `curfew_verifier::jwt`, and adds what only a node knows
-//! about the key that a JWT names.
+//! about the JWT's signing key.
 //!
-//! A verified JWT was signed by this cluster and is meant for the caller's audience. The state
-//! decides whether its session is active. Each refusal has one reason, which is for the operator.
-//! The caller learns only that the token is invalid.
+//! A verified JWT was signed by this cluster and is intended for the caller's audience. The state
+//! determines whether its session is active. The reason for a rejection is only for the operator;
+//! the caller learns only that the token is invalid.
 
 use super::SigningKeys;
 use super::keys::KidStatus;

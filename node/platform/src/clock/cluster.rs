@@ -1,4 +1,4 @@
-//! Cluster time: it decides which sessions have expired, and it goes into every log entry.
+//! Cluster time, which determines when sessions expire and is recorded in every log entry.
 
 use super::fence::{
     ACCEPT_COMMAND, CLOCKS_MIN, ClockRejection, Fence, FenceChange, MAX_OUTAGE_MS, STEP_MS,
@@ -101,7 +101,7 @@ pub enum LeaderTime {
     /// The leader has not heard enough members to know the time. It must wait.
     Unknown,
     /// The cluster has had an [`Outage`]. The leader must ask the voters whether they know the time
-    /// or have synchronised clocks, and then call [`ClusterClock::resume`].
+    /// or have synchronized clocks, and then call [`ClusterClock::resume`].
     Unconfirmed,
     /// The leader's time is more than 5 s ahead of cluster time. The leader must write an entry
     /// that carries the new time.
@@ -119,8 +119,8 @@ struct KnownTime {
 #[derive(Debug)]
 struct HeardTime {
     at: BootTime,
-    /// The wall clock of each member minus the raw wall clock of this node at `at`, milliseconds.
-    /// Includes 0 for this node.
+    /// Each member's wall clock minus this node's raw wall clock at `at`, in milliseconds. Includes
+    /// 0 for this node.
     offsets_ms: Vec<i64>,
     /// The raw wall clock of this node at `at`.
     own_ms: u64,
@@ -260,20 +260,20 @@ impl ClusterClock {
         }
     }
 
-    /// Compares the leader's time with the wall clocks of the members. The leader calls this in
-    /// each round, after [`Self::members`] or [`Self::alone`], and acts on the result before it
-    /// answers for the cluster.
+    /// Compares the leader's time with the members' wall clocks. The leader calls this in each
+    /// round, after [`Self::members`] or [`Self::alone`], and acts on the result before it responds
+    /// on behalf of the cluster.
     ///
-    /// A leader that has just started takes the lower median of the wall clocks that it has heard,
-    /// its own included. It needs more than half of the `voters` for that. If more than half of
-    /// them show the same time, it decides at once. If not, it waits for one second to hear more.
-    /// After an [`Outage`], the time stays unknown until the clocks are confirmed: see
-    /// [`Self::resume`] and [`Self::accept`]. With a time that is too early, expired sessions would
-    /// be active again. With a time that is too late, such as 2036, every session would end.
+    /// A leader that has just started uses the lower median of the reported wall clocks, including
+    /// its own, which requires reports from more than half of the `voters`. If more than half of
+    /// them agree, it decides immediately. Otherwise, it waits one second for more reports. After
+    /// an [`Outage`], the time stays unknown until the clocks are confirmed: see [`Self::resume`]
+    /// and [`Self::accept`]. A time that is too early would revive expired sessions, and one that
+    /// is too late, such as 2036, would expire every session.
     ///
-    /// Later the leader takes the median only if more than half of the `voters` have shown the same
-    /// time for a second, and that time is ahead of its own. Its wall clock may have been wrong
-    /// when there was nothing to compare it with.
+    /// After that, the leader adopts the median only if more than half of the `voters` have agreed
+    /// on it for a second and it is ahead of the leader's own time. This corrects a wall clock that
+    /// was wrong when there was nothing to compare it with.
     pub fn lead(&self, voters: usize) -> LeaderTime {
         let (mut face, now) = self.read();
         face.compare(voters, now);
@@ -309,9 +309,10 @@ impl ClusterClock {
         }
     }
 
-    /// On a leader that does not know the time after an outage: takes the synchronised wall
-    /// clocks of the voters, each minus this node's raw wall clock at `taken`, milliseconds. If
-    /// more than half of the `voters` have one and they agree, time continues from there.
+    /// Called on a leader that does not know the time after an outage, with the voters'
+    /// synchronized wall clocks as offsets from this node's raw wall clock at `taken`, in
+    /// milliseconds. If more than half of the `voters` have such a clock and they agree, cluster
+    /// time resumes from it.
     pub fn resume(&self, voters: usize, taken: ClockReading, synchronised_ms: &[i64]) {
         let (mut face, now) = self.read();
         let offsets = HeardTime {
@@ -360,9 +361,8 @@ impl ClusterClock {
         log_change(change, "members");
     }
 
-    /// Replaces [`Self::members`] on a node that is the only member. A step of the wall clock is
-    /// accepted after the kernel has reported for a minute that its clock is synchronised. Call
-    /// this at least every few seconds.
+    /// Replaces [`Self::members`] in a single-node cluster. A wall clock step is accepted once the
+    /// kernel has reported a synchronized clock for a minute. Call this at least every few seconds.
     pub fn alone(&self) {
         let (mut face, now) = self.read();
         face.heard = Some(HeardTime {
@@ -489,7 +489,7 @@ impl Face {
         }
     }
 
-    /// Logs the outage after some time only: synchronised clocks confirm the time within a moment.
+    /// Logs the outage only after a delay, because synchronized clocks confirm the time quickly.
     fn note_outage(&mut self, now: ClockReading) {
         let outage = self.outage_at(now);
         let mut it = self.unconfirmed.unwrap_or(Unconfirmed {
@@ -538,7 +538,8 @@ impl Face {
             .filter(|offset| offset.abs_diff(median) <= STEP_MS)
             .count();
         let majority = agreeing > voters / 2;
-        // A single node is its own majority, but cannot confirm a step of its own clock.
+        // A single node is a majority by itself, but cannot confirm that its own clock stepped
+        // correctly.
         let is_confirmed = majority && agreeing >= 2;
         let shown = Moment(now.wall_ms.saturating_add_signed(median));
         let behind_ms = shown.ms_since(self.own(now.boot));
@@ -638,7 +639,8 @@ mod tests {
         clock.lead(1);
     }
 
-    /// The leader of three voters hears how far the wall clocks of `others` are ahead of its own.
+    /// Reports to the leader of three voters how far the wall clocks of `others` are ahead of its
+    /// own.
     fn hears(clock: &ClusterClock, others: &[i64]) {
         let offsets: Vec<i64> = others.iter().copied().chain([0]).collect();
         clock.members(clock.clock.reading(), &offsets);

@@ -1,5 +1,5 @@
-//! Clocks for tests: one that stands still until the test moves it, and a wall clock that a test
-//! sets wrong through a file.
+//! Clocks for tests: one that advances only when the test moves it, and a wall clock that a test
+//! can skew through a file.
 
 use super::BootTime;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ impl ManualClock {
             .store(i64::try_from(wall_ms).unwrap_or(i64::MAX), Ordering::SeqCst);
     }
 
-    /// Sets whether the kernel reports a synchronised clock.
+    /// Sets whether the kernel reports a synchronized clock.
     #[cfg(test)]
     pub(crate) fn synchronise(&self, synchronised: bool) {
         self.0.synchronised.store(synchronised, Ordering::SeqCst);
@@ -76,9 +76,9 @@ impl ManualClock {
 /// How long an offset is used before the file is read again, microseconds.
 const OFFSET_LIFE_US: u64 = 10_000;
 
-/// The offset that a test wants the wall clock to have. The file holds signed milliseconds. The
-/// word `synchronised` or `unsynchronised` may follow: it replaces what the kernel reports about
-/// its clock.
+/// The offset that a test applies to the wall clock. The file contains signed milliseconds,
+/// optionally followed by the word `synchronised` or `unsynchronised`, which overrides the kernel's
+/// report.
 #[derive(Debug)]
 pub(super) struct WallOffset {
     file: PathBuf,

@@ -1,5 +1,5 @@
-//! The fence of the wall clock (G5). It takes readings of the wall clock and yields a fenced wall
-//! clock: the same time without steps. Pure: it reads no clock itself.
+//! The wall clock fence (G5). It turns wall clock readings into a fenced wall clock, which is the
+//! same time with steps filtered out. This code is pure and reads no clock itself.
 
 use super::BootTime;
 
@@ -14,8 +14,8 @@ pub(super) const CLOCKS_MIN: usize = 3;
 /// If the wall clock is more than this ahead of cluster time at the start, it is not accepted.
 /// Milliseconds (30 days).
 pub(super) const MAX_OUTAGE_MS: u64 = 30 * 24 * 3_600_000;
-/// A single node accepts a step after the kernel has reported for this long that its clock is
-/// synchronised. Milliseconds of the boot clock.
+/// A single node accepts a step once the kernel has reported a synchronized clock for this many
+/// milliseconds of boot time.
 pub(crate) const SYNCHRONISED_MS: u64 = 60_000;
 /// The earliest time that a correct wall clock can show, because this release was built later.
 /// Milliseconds since the Unix epoch (2026-01-01).
@@ -37,7 +37,7 @@ pub(super) struct Fence {
     /// The wall clock was too far ahead at the start. Only an operator or committed time can end
     /// this state, not the members or the kernel.
     distrusted: bool,
-    /// Since when the kernel has reported a synchronised clock while the step stayed the same.
+    /// Since when the kernel has reported a synchronized clock while the step stayed the same.
     synchronised: Option<Synchronised>,
     median: Option<Median>,
 }
@@ -145,9 +145,9 @@ impl Fence {
         change
     }
 
-    /// Takes the kernel's report on a single node. The wall clock is followed again if the kernel
-    /// has reported a synchronised clock for [`SYNCHRONISED_MS`] without a pause, and the step
-    /// stayed the same in that time.
+    /// Processes the kernel's report on a single node. The fence follows the wall clock again once
+    /// the kernel has continuously reported a synchronized clock for [`SYNCHRONISED_MS`] and the
+    /// step has not changed in that time.
     pub(super) fn ask_kernel(&mut self, synchronised: bool) -> FenceChange {
         self.median = None;
         if !synchronised || !self.stepped() || self.distrusted {

@@ -1,9 +1,9 @@
 //! The only module that reads clocks.
 //!
-//! There are three kinds of time, and they are never mixed. [`BootTime`] measures how long
-//! something took: it counts suspended time, and cannot be set. The wall clock shows the date and
-//! time of the machine, and may be wrong. Cluster time ([`ClusterClock`]) decides what has expired.
-//! The guarantee is G5.
+//! There are three kinds of time, and they are never mixed. [`BootTime`] measures elapsed time: it
+//! keeps counting during suspension and cannot be set. The wall clock is the machine's date and
+//! time, and may be wrong. Cluster time ([`ClusterClock`]) determines what has expired. See
+//! guarantee G5.
 //!
 //! All waits go through [`wait`]. This module knows nothing of sessions, Raft or HTTP.
 

@@ -89,8 +89,8 @@ impl Clock {
         self.0.source.wall_ms()
     }
 
-    /// Whether the kernel reports that its wall clock is kept synchronised, usually by NTP. `false`
-    /// if it reports nothing.
+    /// Whether the kernel reports that its wall clock is synchronized, usually by NTP. Returns
+    /// `false` if the kernel provides no report.
     #[must_use]
     pub fn synchronised(&self) -> bool {
         self.0.source.synchronised()

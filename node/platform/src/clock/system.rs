@@ -16,8 +16,8 @@ pub(super) fn wall_ms() -> u64 {
     SystemClock.wall_ms()
 }
 
-/// Whether the kernel reports that its wall clock is synchronised. The report ends when the clock
-/// is set by hand, or not adjusted for long.
+/// Whether the kernel reports that its wall clock is synchronized. It stops doing so when the clock
+/// is set manually or has not been adjusted for a long time.
 #[cfg(target_os = "linux")]
 pub(super) fn synchronised() -> bool {
     use rtime_clock::adjtime::{Timex, adjtimex};

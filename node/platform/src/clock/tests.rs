@@ -1,10 +1,10 @@
 //! Simulates a whole cluster with manual clocks. The leader, the order of messages and the wrong
 //! wall clocks are random.
 //!
-//! The simulation does the work of `read_index.rs` and `upkeep/` in
-//! `consensus/src/raft/cluster/`. Members ask the leader for its read index and send their wall
-//! clocks with the request. The leader compares the wall clocks in its rounds, and writes the first
-//! entry when it knows the time.
+//! The simulation stands in for `read_index.rs` and `upkeep/` in `consensus/src/raft/cluster/`.
+//! Members ask the leader for its read index and send their wall clocks with the request. The
+//! leader compares the wall clocks in its rounds, and writes the first entry once it knows the
+//! time.
 
 use super::{Clock, ClusterClock, LeaderTime, ManualClock, STEP_MS};
 use curfew_model::domain::Moment;
@@ -82,7 +82,7 @@ impl ClockedNodes {
         self.nodes.iter_mut().for_each(|node| node.told = None);
     }
 
-    /// The wall clocks that the leader has heard, each minus the wall clock of `to`, milliseconds.
+    /// The wall clocks reported to the leader, each minus the wall clock of `to`, in milliseconds.
     fn offsets(&self, to: usize) -> Vec<i64> {
         let heard = |(id, node): (usize, &ClockedNode)| match node.told {
             _ if id == self.leader => Some(node.wrong_ms),
@@ -253,7 +253,7 @@ fn wrong_ms() -> impl Strategy<Value = i64> {
 }
 
 proptest! {
-    /// G5, for each first leader, and each order in which it hears the others.
+    /// Checks G5 for every initial leader and every order in which the others report to it.
     #[test]
     fn first_entry_has_the_time_of_most_members(
         size in prop_oneof![Just(3usize), Just(5)],

@@ -1,9 +1,8 @@
-//! All waits of the node: sleeps, time-outs and periodic ticks.
+//! All of the node's waiting primitives: sleeps, timeouts, and periodic ticks.
 //!
-//! A wait does not measure time. It uses the timer of the runtime, which may be late, and which
-//! stands still while the machine is suspended. To measure how long something took, read the
-//! [`Clock`](super::Clock). A rule that must hold after a suspension must not depend on a wait
-//! alone.
+//! A wait does not measure time. It uses the runtime's timer, which may fire late and which pauses
+//! while the machine is suspended. To measure elapsed time, read the [`Clock`](super::Clock). A
+//! rule that must hold after a suspension must not depend on a wait alone.
 
 #![allow(clippy::disallowed_methods, reason = "this is the door")]
 

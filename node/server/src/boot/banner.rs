@@ -1,5 +1,5 @@
-//! What an operator needs to know after the start of a node, printed to standard output. With JSON
-//! logs, two log events contain this instead.
+//! The startup banner, printed to standard output. With JSON logging, the same information is
+//! emitted as two log events.
 
 use super::ListenAddresses;
 use super::issuing::is_published;

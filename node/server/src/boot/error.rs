@@ -1,4 +1,4 @@
-//! The errors that keep a node from starting.
+//! Errors that prevent a node from starting.
 
 use crate::config::ConfigError;
 use curfew_store::OpenError;

@@ -1,8 +1,8 @@
-//! Lets only a node with a large state use the huge pages of Linux.
+//! Enables Linux huge pages only for nodes with a large state.
 //!
-//! The allocator asks for them. They make lookups among many sessions faster, but leave about 65 MB
-//! unused, which is a third of a small node. The kernel also joins pages of which only a small part is in
-//! use, so it would take back the memory that ended sessions have freed.
+//! The allocator requests huge pages. They speed up lookups among many sessions, but waste about 65
+//! MB, which is a third of a small node's memory. The kernel also merges sparsely used pages into
+//! huge ones, which would undo the memory savings when sessions end.
 
 use curfew_platform::clock::wait;
 use curfew_store::{Health, Stats};
@@ -17,8 +17,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 static ARE_POSTPONED: AtomicBool = AtomicBool::new(false);
 
-/// Turns huge pages off, unless the operator has done that for good. If the kernel refuses, the node only
-/// needs more memory.
+/// Disables huge pages for now, unless the operator has disabled them permanently. If the kernel
+/// rejects the call, the node merely uses more memory.
 pub(super) fn postpone() {
     let are_postponed = transparent_huge_pages_are_disabled() == Ok(false)
         && disable_transparent_huge_pages(true).is_ok();

@@ -1,8 +1,8 @@
-//! Gives the listeners a certificate of the cluster's CA, and replaces it when it is old or the CAs
-//! change. Asks the leader for a CA if the cluster has none.
+//! Issues the listeners' certificate from the cluster's CA, and renews it when it ages or the CAs
+//! change. Asks the leader to create a CA if the cluster has none.
 //!
-//! Each start issues a new certificate, so it always has the names of the present settings. Until
-//! the state is loaded, the listeners show the last one, from the data directory.
+//! Every start issues a new certificate, so its names always match the current settings. Until the
+//! state is loaded, the listeners use the previous certificate from the data directory.
 
 use crate::config::{CA_FILE, Config, Secret, keep_secret_again};
 use curfew_connection::certificate::Certificate;

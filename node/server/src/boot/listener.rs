@@ -1,8 +1,8 @@
-//! Tells the other parts of the node the events of applied entries.
+//! Dispatches the events of applied entries to the other components of the node.
 //!
-//! The events go in a fixed order: first to the signing keys, then to the subscribers, then to the
-//! actors. A subscriber that receives the event `keys` fetches the keys at once, and must get the
-//! new ones. Opening a keyring takes less than a millisecond, and is rare.
+//! Events are delivered in a fixed order: to the signing keys, then the subscribers, then the
+//! actors. A subscriber that receives a `keys` event fetches the keys immediately and must get the
+//! new ones. Decrypting a keyring is rare and takes less than a millisecond.
 
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{FailedEntry, Listener};

@@ -1,12 +1,13 @@
-//! Starts a node from checked settings, and stops it after a signal. Only this module connects the
-//! parts of a node.
+//! Starts a node from validated settings and stops it on a signal. This is the only module that
+//! wires a node's components together.
 //!
-//! A node has three runtimes, so that none starves another. HTTP and the actors use that of actix.
-//! Raft and the store have a runtime with one thread, and the handshakes of peers have another.
+//! A node has three runtimes so that they cannot starve each other. HTTP and the actors use the
+//! actix runtime, Raft and the store use a single-threaded runtime, and peer handshakes use a
+//! third.
 //!
-//! Raft has only one thread because its tasks wait for each other all the time. On two threads,
-//! each such step would wake a thread, and the batches would be smaller. Long work must run
-//! elsewhere, or heartbeats stop.
+//! Raft is single-threaded because its tasks constantly wait for each other. With two threads, each
+//! handoff would wake a thread, and batches would be smaller. Long-running work must run elsewhere,
+//! or it would block heartbeats.
 
 mod backups;
 mod banner;

@@ -1,4 +1,5 @@
-//! Finds out what this machine has for production, so that `curfew doctor` can say what it lacks.
+//! Collects this machine's production readiness information, so that `curfew doctor` can report
+//! what is missing.
 
 use crate::config::{Config, ROOT_KEY_FILE};
 use curfew_consensus::raft::Cluster;

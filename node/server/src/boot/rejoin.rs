@@ -1,5 +1,5 @@
-//! An empty node that the cluster has admitted under a new id starts again as that member: openraft
-//! cannot change the id of a running node.
+//! Restarts an empty node that the cluster has admitted under a new ID, because openraft cannot
+//! change the ID of a running node.
 
 use super::Node;
 use super::error::fail;

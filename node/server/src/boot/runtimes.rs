@@ -1,4 +1,4 @@
-//! The threads of a node besides those of actix.
+//! The node's threads and runtimes other than actix's.
 
 use super::BootError;
 use tokio::runtime::Runtime;
@@ -43,9 +43,9 @@ impl Drop for OwnRuntime {
     }
 }
 
-/// Runs blocking work on its own thread, so that the node responds to signals and requests
-/// meanwhile. The process may end before the work does; a blocking task of a runtime would delay
-/// that end.
+/// Runs blocking work on a dedicated thread, so that the node keeps responding to signals and
+/// requests. The process can exit before the work finishes, whereas a runtime's blocking task would
+/// delay the exit.
 pub(super) async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BootError> + Send + 'static,
 ) -> Result<T, BootError> {

@@ -1,5 +1,4 @@
-//! The cluster secret, the root API key and the key of this node. They are read, or generated and
-//! stored.
+//! Loads, or generates and stores, the cluster secret, the root API key, and the node key.
 
 use super::BootError;
 use crate::config::{

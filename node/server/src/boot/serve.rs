@@ -159,7 +159,7 @@ async fn received(signal: &mut Option<Signal>) {
         Some(signal) => {
             signal.recv().await;
         }
-        // Without a handler, the signal itself ends the process.
+        // Without a handler, the signal itself terminates the process.
         None => std::future::pending().await,
     }
 }

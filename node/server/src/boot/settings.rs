@@ -1,5 +1,5 @@
-//! Translates the settings of a node into the settings of each module, and compares them with the
-//! facts of the cluster.
+//! Translates the node's settings into each module's settings, and checks them against the
+//! cluster's fixed properties.
 
 use super::secrets::OwnRootKey;
 use super::{BootError, ListenAddresses};
@@ -307,8 +307,8 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
     }
 }
 
-/// Notes beside the data directory to which cluster this machine belongs. That is not possible
-/// everywhere: in a container, for example, only the volume may be writable.
+/// Records this machine's cluster in a file next to the data directory. This is best effort: in a
+/// container, for example, only the volume may be writable.
 pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) {
     if let Some(file) = MemberFile::in_data_dir(data_dir)
         && let Err(error) = file.note(member)

@@ -25,10 +25,10 @@ pub struct S3Address {
 }
 
 impl S3Address {
-    /// Reads the address of one object.
+    /// Parses the address of an object.
     ///
     /// # Errors
-    /// The text is no address, or it names no object.
+    /// The string is not a valid address, or it does not specify an object.
     pub fn of_object(path: &Path) -> Result<Self, BucketError> {
         let address: Self = path.to_str().unwrap_or_default().parse()?;
         if address.key.is_empty() {

@@ -17,10 +17,10 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 /// Reads an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Finds the credentials: in `file` if it is given, else in the environment.
+/// Loads the credentials from `file` if it is given, and otherwise from the environment.
 ///
 /// # Errors
-/// There are none, or only a part of them.
+/// The credentials are missing or incomplete.
 pub(super) fn find(
     file: Option<&Path>,
     environment: Environment<'_>,

@@ -1,4 +1,4 @@
-//! Why a bucket cannot be used.
+//! The error for a bucket that cannot be used.
 
 /// Why a bucket cannot be used. The text is for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Says in words why a request to the provider failed.
+//! Turns a failed storage request into a readable message.
 
 use super::{BucketError, S3Address};
 use object_store::Error::{self, NotFound, PermissionDenied, Unauthenticated};

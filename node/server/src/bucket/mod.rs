@@ -1,10 +1,11 @@
 //! Objects in S3-compatible storage, for backups. Only this module uses `object_store`.
 //!
-//! The functions block, so call them on a thread that may wait. A bucket has a runtime of its own
-//! for its connections.
+//! The functions block, so call them on a thread that is allowed to. Each bucket has a dedicated
+//! runtime for its connections.
 //!
-//! By itself, `object_store` would ask the metadata service of a cloud for missing credentials. So
-//! this module signs the requests, and refuses to open a bucket if there are no credentials.
+//! By default, `object_store` falls back to the cloud's metadata service if credentials are
+//! missing. To prevent that, this module signs the requests itself and does not open a bucket
+//! without credentials.
 
 mod address;
 mod credentials;

@@ -1,9 +1,9 @@
-//! Sends the requests to the provider. Signs them here, because a signature must cover the checksum
-//! of a part.
+//! Sends requests to the storage provider. They are signed here because the signature must cover
+//! each upload part's checksum.
 //!
-//! A bucket with Object Lock refuses a part without a checksum. Every provider accepts
-//! `Content-MD5`. `object_store` can send only the newer `x-amz-checksum-` headers, which some
-//! providers refuse.
+//! A bucket with Object Lock rejects a part without a checksum. Every provider accepts
+//! `Content-MD5`, but `object_store` can send only the newer `x-amz-checksum-` headers, which some
+//! providers reject.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;

@@ -78,8 +78,8 @@ impl NodeAddress {
         Self(SocketAddr::new(ip, PEER_PORT).to_string())
     }
 
-    /// The address to listen on so that this address can be reached: the same one if it is
-    /// loopback, else all interfaces.
+    /// The address to listen on so that this address is reachable: the address itself if it is
+    /// loopback, otherwise all interfaces.
     #[must_use]
     pub(super) fn listener(&self) -> Listen {
         let (host, port) = self.parts();

@@ -178,8 +178,8 @@ impl Files {
     }
 }
 
-/// Hashes both texts. The length separates them, so that two different pairs never hash the same
-/// bytes.
+/// Hashes both strings. A length prefix separates them, so that different pairs never produce the
+/// same input.
 fn hash(certificates: &str, private_key: &str) -> Vec<u8> {
     let mut context = Context::new(&SHA256);
     context.update(&certificates.len().to_be_bytes());

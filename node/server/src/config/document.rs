@@ -1,4 +1,4 @@
-//! The settings that an operator has given a node, as one file. The comments of its own file stay.
+//! Collects a node's explicit settings into one file, preserving the comments of the original file.
 
 use super::KeptFlags;
 use super::error::ConfigError;
@@ -16,10 +16,11 @@ use toml_edit::{DocumentMut, Item, TableLike};
 pub struct SettingsDocument(DocumentMut);
 
 impl SettingsDocument {
-    /// The file, the environment and the flags of a node. A relative path of the file begins at `directory`.
+    /// Merges a node's configuration file, environment, and flags. Relative paths in the file are
+    /// resolved against `directory`.
     ///
     /// # Errors
-    /// The file cannot be read, or a variable is no setting.
+    /// The file cannot be read, or an environment variable is not a known setting.
     pub fn gather(
         flags: &Flags,
         environment: &[(OsString, OsString)],
@@ -59,16 +60,16 @@ impl SettingsDocument {
             .try_fold(self.0.as_item(), |item, name| item.get(name))
     }
 
-    /// The value of a key, if it is a text.
+    /// The value of a key, if it is a string.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.item(key)?.as_str()
     }
 
-    /// Gives a key a value.
+    /// Sets the value of a key.
     ///
     /// # Errors
-    /// TOML has no such value, or a part of the key is no section.
+    /// The value cannot be represented in TOML, or a prefix of the key is not a section.
     pub fn set(&mut self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<(), ConfigError> {
         let refuse = |why: String| ConfigError::for_setting(key, "the settings of the node", why);
         let value = value.serialize(ValueSerializer::new());

@@ -1,4 +1,4 @@
-//! The errors of a configuration.
+//! Configuration errors.
 
 use std::fmt;
 

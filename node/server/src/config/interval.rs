@@ -1,4 +1,4 @@
-//! A length of time as people write it: `90s`, `5m`, `12h` or `7d`.
+//! A human-readable duration: `90s`, `5m`, `12h`, or `7d`.
 
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};

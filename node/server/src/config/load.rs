@@ -328,7 +328,7 @@ impl Provider for GivenSetting {
     }
 }
 
-/// The origin of a value. Every layer except the defaults has a name of its own.
+/// The origin of a value. Every layer except the defaults has a distinct name.
 fn source_of(metadata: Option<&Metadata>) -> String {
     let Some(metadata) = metadata else {
         return DEFAULT.to_owned();

@@ -1,4 +1,4 @@
-//! Finds the node on this machine by its settings, for commands that talk to it.
+//! Locates the local node from its settings, for commands that connect to it.
 
 use super::load::{CONFIG_VARIABLE, layers_of, refuse_values};
 use super::{

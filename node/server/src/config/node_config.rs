@@ -1,4 +1,4 @@
-//! All settings of a node, and the addresses that follow from them.
+//! All of a node's settings, and the addresses derived from them.
 
 use super::address::{Listen, NodeAddress, PEER_PORT};
 use super::parts::{
@@ -12,7 +12,7 @@ use curfew_model::domain::NodeTiming;
 use curfew_telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
 
-/// The ports of `redis` and of the Sentinel beside the default peer port.
+/// The `redis` and Sentinel ports that go with the default peer port.
 const REDIS_PORT: u16 = 7406;
 const SENTINEL_PORT: u16 = 7407;
 
@@ -54,8 +54,9 @@ pub struct Config {
 }
 
 impl Config {
-    /// The address at which other nodes reach the peer listener: `peer.advertise`, else this node's
-    /// entry in `cluster.peers`, else `node.advertise`, else [`Self::peer_listen`].
+    /// The address at which other nodes reach the peer listener. In order of precedence:
+    /// `peer.advertise`, this node's entry in `cluster.peers`, `node.advertise`, and
+    /// [`Self::peer_listen`].
     #[must_use]
     pub fn peer_address(&self) -> NodeAddress {
         self.told_peer_address()
@@ -143,8 +144,8 @@ impl Config {
         self.sentinel.listen.get_or_insert(sentinel);
     }
 
-    /// The issuer of a cluster that this node forms: `cluster.issuer`, else the address of the
-    /// `api` listener for other machines.
+    /// The issuer of a cluster that this node forms: `cluster.issuer` if set, otherwise the address
+    /// at which other machines reach the `api` listener.
     #[must_use]
     pub fn issuer_at_init(&self) -> String {
         let address = self.api_address();
@@ -205,9 +206,9 @@ impl Config {
         }
     }
 
-    /// The address at which clients reach the `api` listener: `api.advertise`, else this node's
-    /// entry in `cluster.peers`, else the host of `node.advertise` if `api.listen` is not loopback,
-    /// else `api.listen`.
+    /// The address at which clients reach the `api` listener. In order of precedence:
+    /// `api.advertise`, this node's entry in `cluster.peers`, the host of `node.advertise` if
+    /// `api.listen` is not loopback, and `api.listen`.
     #[must_use]
     pub fn api_address(&self) -> NodeAddress {
         let own = self

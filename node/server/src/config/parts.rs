@@ -18,10 +18,11 @@ use std::path::PathBuf;
 pub struct RaftSettings {
     /// Interval between the leader's heartbeats, milliseconds.
     pub heartbeat_ms: u64,
-    /// The shortest election time-out: how long a follower hears no leader before it starts an
-    /// election, milliseconds.
+    /// The minimum election timeout: how long a follower waits without hearing from a leader before
+    /// it starts an election, in milliseconds.
     pub election_min_ms: u64,
-    /// The longest election time-out, milliseconds. A node that has had a leader first waits as long.
+    /// The maximum election timeout, in milliseconds. A node that has had a leader first waits this
+    /// long.
     pub election_max_ms: u64,
     /// The leader transfers the leadership to a voter with a higher value.
     pub leader_priority: u64,
@@ -52,7 +53,7 @@ impl Default for RaftSettings {
 }
 
 impl RaftSettings {
-    /// Whether the operator has left both election time-outs as they are.
+    /// Whether both election timeouts have their default values.
     #[must_use]
     pub fn has_default_elections(&self) -> bool {
         let default = Self::default();
@@ -164,7 +165,8 @@ pub struct BackupSettings {
     pub every: Interval,
     /// How many of the newest backups to keep.
     pub keep: u64,
-    /// Whether to store what ends beside the backups, so that a restore keeps the other sessions.
+    /// Whether to store a revocation log alongside the backups, so that a restore can keep active
+    /// sessions.
     pub revocations: bool,
     /// The URL of the provider of S3-compatible storage.
     pub s3_endpoint: Option<String>,
@@ -222,7 +224,7 @@ pub struct NodeSettings {
     pub tls: bool,
     /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
-    /// Whether a program that the node does not recognise starts it again after a crash or a reboot.
+    /// Whether a supervisor that the node cannot detect restarts it after a crash or a reboot.
     pub supervised: bool,
     /// The periodic tasks that this node does not run.
     pub disabled_tasks: Vec<PeriodicTask>,
@@ -247,8 +249,8 @@ impl Default for NodeSettings {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterSettings {
-    /// The members that form the cluster, including this node; the list must be the same on all of
-    /// them. If empty, this node forms a cluster of its own.
+    /// The members that form the cluster, including this node. The list must be the same on all of
+    /// them. If it is empty, this node forms a single-node cluster.
     pub peers: Vec<MemberAddresses>,
     /// Peer addresses of members of an existing cluster. A new node waits to join that cluster; a
     /// member looks there for nodes that have moved.
@@ -257,7 +259,7 @@ pub struct ClusterSettings {
     /// The first issuer (`iss`) of a new cluster. Later, the value must match the current issuer or
     /// an earlier one.
     pub issuer: Option<String>,
-    /// `aud` of the JWTs of a session without an audience of its own; fixed when the cluster forms.
+    /// The JWT `aud` for sessions that do not specify an audience. Fixed when the cluster forms.
     pub default_audience: Option<String>,
     /// The file with the cluster secrets, one per line. The first one encrypts; all of them
     /// decrypt.
@@ -290,7 +292,7 @@ impl ClusterSettings {
         self.peers.iter().find(|member| member.id == id)
     }
 
-    /// Whether this node forms a cluster of its own, without contacting other nodes.
+    /// Whether this node forms a single-node cluster without contacting other nodes.
     #[must_use]
     pub fn alone(&self) -> bool {
         self.peers.is_empty() && self.join.is_empty()

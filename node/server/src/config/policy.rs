@@ -1,5 +1,5 @@
-//! `[policy]`: the first policy of a new cluster. After the cluster has formed, only the replicated
-//! policy counts.
+//! `[policy]`: the initial policy of a new cluster. Once the cluster has formed, only the
+//! replicated policy applies.
 
 use curfew_http::{AlgName, Exchange, LimitName, NamedSettings};
 use curfew_model::domain::{Policy, Preset, SETTINGS, setting};

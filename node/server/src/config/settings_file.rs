@@ -1,4 +1,4 @@
-//! Reads the text of a file with settings.
+//! Reads a configuration file as text.
 
 use super::CONFIG_FILE_MAX_BYTES;
 use super::error::ConfigError;

@@ -1,4 +1,4 @@
-//! Which listeners speak TLS, where their certificates come from, and which names the cluster's CA
+//! Which listeners use TLS, where their certificates come from, and which names the cluster's CA
 //! certifies for this node.
 
 use super::{Config, NodeAddress};

@@ -1,5 +1,4 @@
-//! What the sidecar answers to each request: whether a JWT is accepted, whether a proxy may let a
-//! request pass, and whether the verifier is ready.
+//! The sidecar's request handlers: JWT verification, forward-auth, and readiness.
 
 use super::measure;
 use actix_web::HttpResponse;
@@ -24,7 +23,7 @@ struct VerifyRequest {
     jwt: String,
 }
 
-/// The response for an accepted JWT. The claims are in an object of their own, because a session
+/// The response for an accepted JWT. The claims are nested in a separate object, because a session
 /// can have a claim named `active`.
 #[derive(Serialize)]
 struct AcceptedJwt<'a> {
@@ -138,7 +137,8 @@ fn refused(answer: Answer) -> HttpResponse {
     response
 }
 
-/// `GET /readyz`: 200 while the verifier is fresh, has keys and takes requests, else 503.
+/// `GET /readyz`: returns 200 if the verifier is fresh, has keys, and is accepting requests, and
+/// 503 otherwise.
 pub(super) fn readyz(shared: &SidecarState, verbose: bool) -> HttpResponse {
     readiness(&conditions(shared), verbose)
 }

@@ -1,9 +1,9 @@
-//! The files of the log. The database has the vote and the purged position. The segments have the
-//! entries.
+//! The log's files. The database stores the vote and the purged position, and the segments store
+//! the entries.
 //!
-//! In a store of format 3, the database has the entries too. Such a store stays as it is until no
-//! member can go back to an earlier release. Then the log continues in segments, and the entries in
-//! the database stay there until they are purged.
+//! In a format 3 store, the database also stores the entries. Such a store keeps its format until
+//! no member can be downgraded to an earlier release. The log then continues in segments, and the
+//! entries in the database remain there until they are purged.
 
 use super::super::database::Database;
 use super::super::directory::Directory;

@@ -7,8 +7,8 @@
 //! - `e` + index + part u32: the rest of a run that is one long entry (fields.rs).
 //! - `mvote`, `mcommitted`, `mpurged`: sealed records of a vote and of two positions.
 //!
-//! sled takes time for each key, so the entries of one sync share as few keys as possible. Entries
-//! up to the purged position may still be in the database until their runs are removed in chunks.
+//! sled has a fixed cost per key, so the entries of one sync share as few keys as possible. Entries
+//! up to the purged position may remain in the database until their runs are removed in chunks.
 
 use super::super::database::{Batch, Database};
 use super::super::entry::{LogEntry, LogPos, Vote};

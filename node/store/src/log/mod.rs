@@ -1,8 +1,8 @@
 //! The replicated log on this disk.
 //!
-//! Entries are readable as soon as `append` has taken them, and acknowledged after a real sync. One
-//! thread writes the log, and one reads the entries that memory does not hold. An asynchronous
-//! caller never blocks its own thread on the disk.
+//! Entries are readable as soon as `append` has accepted them, and are acknowledged after a sync.
+//! One thread writes the log, and another reads the entries that are not in memory, so an async
+//! caller never blocks on the disk.
 
 mod files;
 mod layout;

@@ -1,5 +1,5 @@
-//! The changes of one round of the writer, and where they go: entries to the segments, or to the
-//! database in a store of format 3.
+//! The changes in one round of the writer, and their destination: entries go to the segments, or to
+//! the database in a format 3 store.
 
 use super::super::database::{Batch, Database};
 use super::super::entry::{LogEntry, LogPos, Vote};

@@ -1,4 +1,4 @@
-//! What the handle of the log, its threads and the tables share.
+//! State shared by the log's handle, its threads, and the tables.
 
 use super::super::entry::{LogEntry, LogPos};
 use super::super::error::StoreError;

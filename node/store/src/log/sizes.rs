@@ -1,5 +1,5 @@
-//! How many bytes the log has from an index on. Entries have 50 bytes or a megabyte, so their number
-//! does not say how much disk they need.
+//! Tracks the log's size in bytes from any given index. Entries range from 50 bytes to a megabyte,
+//! so their count does not predict disk usage.
 
 use super::super::entry::LogEntry;
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
-//! The thread that writes the log. It takes the waiting jobs into one round with one sync, and
-//! answers only after that sync. Large entries need several rounds.
+//! The log writer thread. It batches queued jobs into a round with one sync, and responds only
+//! after that sync. Large entries take several rounds.
 
 use super::super::database::Batch;
 use super::super::entry::{LogEntry, LogPos, Vote};

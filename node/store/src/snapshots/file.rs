@@ -231,11 +231,11 @@ fn row_prefix(key: &[u8], value: &[u8]) -> [u8; ROW_PREFIX_LEN] {
     prefix
 }
 
-/// Begins to read a snapshot that is no file of its own, such as the one in a backup. `path`
-/// appears in errors. Blocking.
+/// Starts reading a snapshot that is not a standalone file, such as the one in a backup. `path` is
+/// used in error messages. Blocking.
 ///
 /// # Errors
-/// When the header cannot be read, or is damaged.
+/// The header cannot be read or is damaged.
 pub fn read_snapshot(
     from: impl Read + Send + 'static,
     path: &Path,

@@ -1,7 +1,7 @@
 //! Snapshots of the state. This node creates them or receives them from a peer, verifies them
 //! before it trusts them, and keeps the newest few.
 //!
-//! A failure here does not end the store, because no acknowledged write depends on a snapshot.
+//! A failure here does not stop the store, because no acknowledged write depends on a snapshot.
 
 mod file;
 

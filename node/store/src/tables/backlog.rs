@@ -1,5 +1,6 @@
-//! The changes that the tables on the disk lack, and when they are due. The log has made them durable,
-//! so they can wait: then a hot row is written once for many changes, and a short-lived row never.
+//! Changes that have not been written to the on-disk tables yet, and when to write them. They can
+//! wait because the log has made them durable. As a result, a hot row is written once for many
+//! changes, and a short-lived row is never written.
 
 use super::super::entry::LogPos;
 use super::super::row::stored_bytes;

@@ -1,4 +1,4 @@
-//! The base: all rows as they were when the database was made. Later changes are in runs (runs.rs).
+//! The base: all rows as of the database's creation. Later changes are stored in runs (runs.rs).
 //!
 //! - `r` + key: a row (row.rs).
 //! - `b` + key: a block of rows (blocks.rs). A row under its own key takes precedence.

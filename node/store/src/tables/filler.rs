@@ -1,7 +1,8 @@
 //! Writes many new records into a database, so that sled writes each of them only once.
 //!
-//! sled splits a page at its 17th key, and writes both halves anew. So it would write each value three
-//! times. Here a key first gets an empty value, and its real one when its page will split no more.
+//! sled splits a page at its 17th key and rewrites both halves, which would write each value three
+//! times. To avoid that, each key first gets an empty value, and gets its real value once its page
+//! will no longer split.
 
 use super::super::database::Database;
 use super::super::error::StoreError;

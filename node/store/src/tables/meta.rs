@@ -1,12 +1,13 @@
-//! The records that say what the tables contain.
+//! Metadata records that describe the contents of the tables.
 //!
 //! - `mapplied`, `mmembership`: the last entry and the last membership of the base.
 //! - `mruns`: `[number of runs u32][last entry of the base][last entry of the runs][their membership]`.
 //! - `mloading`: exists as long as the base is not complete.
 //! - `minstalled`: the position of the last snapshot that has replaced the rows.
 //!
-//! Releases before level 22 know only the base. They take the rest from the log or a snapshot, and change
-//! the base. So the runs count only while the base ends at the entry that `mruns` names.
+//! Releases before level 22 read only the base. They get the rest from the log or a snapshot, and
+//! they modify the base. The runs are therefore valid only while the base ends at the entry
+//! recorded in `mruns`.
 
 use super::super::database::{Batch, Database};
 use super::super::entry::LogPos;

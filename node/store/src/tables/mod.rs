@@ -1,8 +1,9 @@
-//! The rows of the state on this disk, written behind the state in memory.
+//! The on-disk rows of the state, written asynchronously behind the in-memory state.
 //!
-//! Changes gather in a backlog. At a checkpoint, a separate thread adds the last value of each changed row
-//! to the database, as a run. When the file has grown too large, that thread copies the rows into a new
-//! database. After a crash the log is replayed from the last checkpoint, so it is not purged beyond that.
+//! Changes accumulate in a backlog. At each checkpoint, a separate thread adds the latest value of
+//! each changed row to the database as a run. When the file has grown too large, that thread copies
+//! the rows into a new database. After a crash, the log is replayed from the last checkpoint, so it
+//! is never purged beyond that point.
 
 mod backlog;
 mod base;

@@ -1,5 +1,5 @@
-//! The rows on the disk. A checkpoint adds a run to their database. A compaction or a snapshot replaces
-//! the whole database, because sled does not give the space of its file back.
+//! The on-disk rows. A checkpoint adds a run to their database. A compaction or a snapshot replaces
+//! the whole database, because sled never shrinks its file.
 
 use super::super::database::Database;
 use super::super::directory::Directory;
@@ -91,7 +91,7 @@ impl Rows {
         runs::each_row(&self.db, self.contents.runs, &[], each)
     }
 
-    /// Whether the file, with a further run of `added` bytes, is too large for its rows.
+    /// Whether the file would be too large for its rows after adding a run of `added` bytes.
     pub(super) fn is_oversized(&self, rows_bytes: u64, added: u64) -> bool {
         let file = Stats::get(&self.health.stats().tables_bytes) + with_overhead(added);
         let max = (rows_bytes / 100 * FILE_PERCENT_MAX + FILE_GRANTED_BYTES)
@@ -194,7 +194,7 @@ impl Rows {
         self.switch_to(new)
     }
 
-    /// Puts new tables in the place of the present ones, and deletes those.
+    /// Replaces the current tables with new ones, and deletes the old ones.
     pub(super) fn switch_to(&mut self, new: NewTables) -> Result<(), StoreError> {
         let tables = self.directory.tables();
         let failed = |error| StoreError::failed("replace", &tables, error);
@@ -205,7 +205,7 @@ impl Rows {
         self.publish()
     }
 
-    /// Writes a database beside the present one. A failure leaves nothing behind.
+    /// Writes a new database alongside the current one. A failure leaves nothing behind.
     fn write_new(
         &self,
         contents: Contents,

@@ -1,9 +1,9 @@
 //! Runs: the changes of one checkpoint in key order. A later run takes precedence over an earlier one,
 //! and each of them over the base.
 //!
-//! A run is `[key length u16][value length u32][key][value]` for each change, and then the highest key
-//! length. The highest value length means that the row is removed. These bytes are stored in sealed
-//! pieces, under `y` + run u32 + piece u32.
+//! A run is `[key length u16][value length u32][key][value]` for each change, terminated by the
+//! maximum key length. The maximum value length marks a deleted row. These bytes are stored in
+//! sealed pieces under `y` + run u32 + piece u32.
 
 use super::super::database::Database;
 use super::super::error::StoreError;

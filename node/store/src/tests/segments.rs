@@ -1,4 +1,4 @@
-//! Tests of a log that has its entries in segments.
+//! Tests of a log that stores its entries in segments.
 
 use super::*;
 use proptest::prelude::*;

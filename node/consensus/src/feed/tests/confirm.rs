@@ -1,4 +1,4 @@
-//! Tests of the wait for acknowledgements.
+//! Tests of waiting for acknowledgments.
 
 use super::*;
 use curfew_platform::clock::{BootTime, wait};

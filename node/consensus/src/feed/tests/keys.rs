@@ -1,4 +1,4 @@
-//! Every stream gets a `keys` event after a key change, also if it was disconnected at that time.
+//! Every stream gets a `keys` event after a key change, even if it was disconnected at the time.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! What backups need of a cluster: a new snapshot of this node, and the membership of a cluster
-//! that is restored.
+//! Cluster operations for backups: taking a new snapshot of this node, and building the membership
+//! of a restored cluster.
 
 use super::handle::Cluster;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};

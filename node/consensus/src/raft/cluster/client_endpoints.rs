@@ -1,4 +1,5 @@
-//! Members tell each other where they serve applications, so that each can say how to connect one.
+//! Members exchange their client endpoints so that any member can provide an application's
+//! connection settings.
 
 use super::handle::Cluster;
 use crate::raft::peers::wire::{Answered, ClientEndpoints, PeerRequest};

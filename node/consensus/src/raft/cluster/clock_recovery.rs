@@ -1,5 +1,4 @@
-//! Handles an operator's statement that a wall clock is right, as far as other members are
-//! involved.
+//! Coordinates with the other members when an operator confirms that a wall clock is correct.
 
 use super::handle::Cluster;
 use crate::raft::peers::local::Local;

@@ -1,4 +1,4 @@
-//! The parts of the module `cluster`, and how they use each other.
+//! The components of the `cluster` module and how they are wired together.
 
 use super::confirm::Confirmations;
 use super::followers::{Acks, FollowerCounts};

@@ -1,4 +1,4 @@
-//! Tells the feed how fresh this node is.
+//! Reports this node's freshness to the feed.
 
 use super::handle::Cluster;
 use crate::feed::{HeartbeatFacts, Hub};
@@ -9,8 +9,8 @@ use std::time::Duration;
 const FRESH_CHECK_INTERVAL_MS: u64 = 20;
 
 impl Cluster {
-    /// Reports the freshness of this node to the feed, for ever: with every heartbeat, and at once when
-    /// the node becomes fresh.
+    /// Reports this node's freshness to the feed on every heartbeat, and immediately when the node
+    /// becomes fresh. Never returns.
     pub async fn beat(self, hub: Hub) {
         let mut tick = wait::ticks(Duration::from_millis(hub.heartbeat_ms()));
         let mut facts = self.heartbeat_facts();

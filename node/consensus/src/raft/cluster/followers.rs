@@ -1,8 +1,8 @@
-//! The verifiers that follow each member: how many they are, and their acknowledgements (G4).
+//! Tracks how many verifiers follow each member and what they have acknowledged (G4).
 //!
-//! Each member sends its numbers with every read-index request, and the leader forwards them in its
-//! responses. A confirmation uses the last ones for a member that does not report its verifiers
-//! itself.
+//! Each member sends its counts with every read-index request, and the leader forwards them in its
+//! responses. If a member does not report its verifiers during a confirmation, its last known
+//! counts are used.
 
 use crate::feed::{AckError, Hub, Pulse, lease_ms, node_of_subscriber};
 use crate::raft::peers::calls::Calls;

@@ -1,9 +1,11 @@
-//! Decides how long writes gather before they become a batch. Reads gather for a round in the same way.
+//! Decides how long writes accumulate before they are sent as a batch. Reads are batched into
+//! rounds in the same way.
 //!
-//! A batch costs each member two messages, a sync and several wake-ups, however small it is. So the
-//! next batch waits until the callers of the last one have picked up their results. On an idle node
-//! that is at once. On a busy node the callers wait for their threads, and so would those of the next
-//! batch: gathering costs them nothing, and saves the work of many small batches.
+//! Even a small batch costs each member two messages, a sync, and several wakeups, so the next
+//! batch waits until the callers of the previous one have picked up their results. On an idle node,
+//! that is immediate. On a busy node, those callers are waiting to be scheduled, and the next
+//! batch's callers would be too, so batching adds no latency and avoids the cost of many small
+//! batches.
 
 use curfew_platform::clock::wait::timeout;
 use std::convert::Infallible;

@@ -39,13 +39,13 @@ const INVITATION_ADDRESSES_MAX: usize = 7;
 pub struct Cluster(pub(super) Arc<ClusterCore>);
 
 impl Cluster {
-    /// Proposes a command. If another node leads, forwards the command to it.
+    /// Proposes a command, forwarding it to the leader if necessary.
     ///
-    /// Tries for at most 10 s. After a success, it also waits up to 2 s until this node has applied
-    /// the entry.
+    /// Retries for at most 10 s. On success, it also waits up to 2 s for this node to apply the
+    /// entry.
     ///
     /// # Errors
-    /// [`ProposeError`] says whether the command was certainly not done, or whether its outcome is
+    /// [`ProposeError`] indicates whether the command was definitely not applied or its outcome is
     /// unknown.
     pub async fn propose(&self, id: CommandId, command: Command) -> Result<Done, ProposeError> {
         self.0.writes.propose(id, command).await
@@ -532,7 +532,7 @@ impl Cluster {
         self.0.confirmations.place().await
     }
 
-    /// How many confirmations this node runs at present.
+    /// The number of confirmations that this node is currently running.
     #[must_use]
     pub fn confirms_under_way(&self) -> u64 {
         self.0.confirmations.under_way()

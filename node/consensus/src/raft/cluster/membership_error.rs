@@ -1,4 +1,4 @@
-//! Why a membership change was not made, and the form in which nodes send that reason.
+//! Errors for membership changes, and their wire format.
 
 use crate::propose::{NotDone, ProposeError};
 use crate::raft::peers::wire::{

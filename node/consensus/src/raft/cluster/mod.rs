@@ -1,4 +1,4 @@
-//! What the rest of the node uses of the cluster. [`Cluster`](handle::Cluster) is the handle.
+//! The cluster API that the rest of the node uses, through the [`Cluster`](handle::Cluster) handle.
 
 pub(crate) mod backup;
 pub(crate) mod client_endpoints;

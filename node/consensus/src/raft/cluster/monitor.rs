@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A member that has acknowledged nothing for this long counts as unreachable, milliseconds. A far
 /// member gets more time, by its round trip.
 pub(crate) const REACHABLE_MS: u64 = 1_000;
-/// The time-out for a member's report on itself, and for the leader's report on all members,
+/// The timeout for a member's report on itself and for the leader's report on all members, in
 /// milliseconds.
 pub(crate) const MEMBERS_TIMEOUT_MS: u64 = 500;
 /// How many entries a member may lack when it gets a vote, or the leadership for its place.
@@ -121,8 +121,8 @@ impl MemberMonitor {
         })
     }
 
-    /// How far the members' wall clocks are ahead of this node's at `own`, milliseconds. Contains
-    /// the members that were heard in the last `age_max_ms`, and a 0 for this node.
+    /// How far each member's wall clock is ahead of this node's at `own`, in milliseconds. Includes
+    /// the members heard from within the last `age_max_ms`, and 0 for this node.
     pub(crate) fn offsets(&self, own: ClockReading, age_max_ms: u64) -> Vec<i64> {
         let walls = self.walls();
         let members = self.local.members();

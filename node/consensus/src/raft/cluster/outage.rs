@@ -1,4 +1,4 @@
-//! A leader that cannot tell how long the cluster was off asks the other voters for their clocks.
+//! A leader that cannot tell how long the cluster was down asks the other voters for their clocks.
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -23,9 +23,9 @@ pub(crate) fn respond(local: &Local) -> Answered {
     })
 }
 
-/// On a leader that does not know the time after an outage: asks the other voters for their
-/// clocks. Time continues if one of them knows it, or if the clocks of more than half of the voters
-/// are synchronised and agree.
+/// Asks the other voters for their clocks if this leader does not know the time after an outage.
+/// Cluster time resumes if one of them knows it, or if a majority of the voters have synchronized
+/// clocks that agree.
 pub(crate) async fn confirm_time(local: &Local, calls: &Calls) {
     let voters: Vec<NodeId> = local
         .effective_membership()

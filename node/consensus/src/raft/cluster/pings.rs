@@ -1,5 +1,5 @@
-//! Keeps a connection to each member open, and measures the round trip on it. So a vote waits for no
-//! handshake, and a new leader knows which log entries each member can read.
+//! Keeps a connection open to each member and measures its round-trip time. This way, a vote never
+//! waits for a handshake, and a new leader knows which log entries each member can decode.
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::handshake::dial_member;

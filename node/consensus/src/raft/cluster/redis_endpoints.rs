@@ -1,4 +1,4 @@
-//! Members tell each other where they serve Redis clients, so that each can be a Sentinel.
+//! Members exchange their Redis-compatible endpoints so that each can act as a Sentinel.
 
 use super::handle::Cluster;
 use crate::raft::peers::wire::{Answered, PeerRequest, RedisEndpoint};

@@ -1,5 +1,5 @@
-//! Wraps the private signing keys with another cluster secret: what must hold on the other nodes
-//! first, and the command that does it.
+//! Rewraps the private signing keys with a different cluster secret: the preconditions on the other
+//! nodes, and the command itself.
 
 use super::monitor::MemberMonitor;
 use super::reads::BarrierError;
@@ -39,7 +39,7 @@ pub enum RewrapError {
         /// The nodes that lack it.
         nodes: Lacking,
     },
-    /// Some nodes would go on encrypting with another secret.
+    /// Some nodes would keep encrypting with a different secret.
     #[error("cluster secret {secret} is not the first secret on {}: put it first in the settings there, restart {}, then try again", .nodes.names(), .nodes.them())]
     NotFirst {
         /// The id of the secret.

@@ -1,4 +1,4 @@
-//! Starts the part that this node has in the cluster.
+//! Starts this node's consensus components.
 
 use super::core::{ClusterCore, MakeInit};
 use super::handle::Cluster;

@@ -1,8 +1,9 @@
 //! Sends the leader's heartbeats, and starts elections.
 //!
-//! openraft cannot change its timers while it runs, and it also uses them as time-outs: it cancels a
-//! heartbeat after one heartbeat interval, and a vote after the shortest election time-out. So it gets
-//! values that are long enough for every distance on earth, and this module decides when to act.
+//! openraft cannot change its timers at runtime, and it also uses them as timeouts: it cancels a
+//! heartbeat after one heartbeat interval, and a vote after the minimum election timeout. It is
+//! therefore configured with values that are long enough for any geographic distance, and this
+//! module decides when to act.
 
 use super::leadership::Leadership;
 use crate::raft::engine::types::{Engine, to_vote};
@@ -38,8 +39,8 @@ pub(crate) fn engine_timers(settings: &ConsensusSettings) -> Config {
     }
 }
 
-/// The least and the most that a round trip adds to an election time-out, milliseconds. The range
-/// grows too, so that two candidates seldom start before they hear each other.
+/// The minimum and maximum that the round-trip time adds to an election timeout, in milliseconds.
+/// The range widens too, so that two candidates rarely start before hearing from each other.
 fn added_ms(settings: &ConsensusSettings, round_trip_ms: u64) -> (u64, u64) {
     match settings.elections_follow_distance {
         true => (
@@ -90,7 +91,7 @@ impl SeenState {
 struct ElectionTimer {
     /// When this node started, or last campaigned.
     since: InstantOf<Engine>,
-    /// Chooses the time-out within its range.
+    /// A random value that selects the timeout within its range.
     chance: u64,
 }
 
@@ -113,10 +114,11 @@ impl ElectionTimer {
     }
 }
 
-/// The time-out within the range of the settings, with what the distance adds.
+/// Returns an election timeout within the configured range, plus the allowance for network latency.
 ///
-/// A voter that follows a leader has a `rank`. It waits for the lease too, and leaves each voter before
-/// it the time to be heard. By chance alone, every third election across an ocean has two candidates.
+/// A voter that follows a leader has a `rank`. It also waits for the lease to expire, and gives
+/// each voter ahead of it time to request votes. With randomization alone, one in three
+/// intercontinental elections would have two candidates.
 const fn timeout_ms(
     (min, max): (u64, u64),
     (least, most): (u64, u64),

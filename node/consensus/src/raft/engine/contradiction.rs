@@ -1,6 +1,6 @@
-//! Finds out whether the state of this node contradicts the log of its cluster. That happens when
-//! disks were put back from copies, and another majority has continued from an older state. A node
-//! with such a contradiction must serve nothing more (G5).
+//! Detects that this node's state contradicts the cluster's log. This happens when disks are
+//! restored from copies and another majority continues from an older state. Such a node must stop
+//! serving (G5).
 
 use curfew_model::domain::{LogIndex, NodeId};
 use curfew_store::HistoryFile;
@@ -45,7 +45,7 @@ impl Contradiction {
         self.0.why.get().map(String::as_str)
     }
 
-    /// Records the contradiction for ever, also for later processes.
+    /// Records the contradiction permanently, so that it survives restarts.
     pub(crate) fn found(&self, what: &str) {
         let why = format!(
             "the data of this node contradicts the cluster: {what}. Its disk or those of other members were put back from a copy. {REMEDY}"
@@ -54,8 +54,8 @@ impl Contradiction {
             return;
         }
         let file = self.0.file.clone();
-        // A thread of its own, because the disk may be slow, and callers may be on the thread of
-        // Raft.
+        // Use a dedicated thread, because the disk may be slow and the caller may be on the Raft
+        // thread.
         std::thread::spawn(move || {
             if let Err(error) = file.change(|history| history.contradiction = Some(why)) {
                 tracing::error!(%error, "the node could not record that its data contradicts the cluster; do not start it again with this data");

@@ -1,4 +1,4 @@
-//! The end of a log that an operator drops, because its first entry cannot be applied.
+//! The log suffix that an operator discards because its first entry cannot be applied.
 
 use super::failed_entry::{FailedEntry, decode, try_apply};
 use super::types::{BATCH_BYTES_MAX, Proposal};

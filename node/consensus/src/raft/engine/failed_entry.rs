@@ -1,5 +1,5 @@
-//! An entry that cannot be decoded, or whose command panics. Every node fails at the same entry, and
-//! again at each start, so the operator must learn which one it is and how to get past it.
+//! Reports an entry that cannot be decoded or whose command panics. Every node fails at the same
+//! entry on every start, so the operator needs to know which entry it is and how to get past it.
 
 use super::types::Proposal;
 use curfew_model::codec;

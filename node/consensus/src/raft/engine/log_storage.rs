@@ -1,4 +1,4 @@
-//! Connects openraft to the log of the store.
+//! Adapts the store's log to openraft's log storage interface.
 
 use super::contradiction::Contradiction;
 use super::types::{

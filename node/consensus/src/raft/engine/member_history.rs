@@ -1,5 +1,5 @@
-//! The members according to the applied log, and the nodes that left recently. A removed node may
-//! be fresh until its last lease expires (G4).
+//! The members according to the applied log, and the nodes that left recently. A removed node can
+//! remain fresh until its last lease expires (G4).
 //!
 //! This module does no I/O; time is an argument.
 
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// the node cannot tell which nodes have left.
 const LEFT_MAX: usize = 64;
 
-/// The present members, and the nodes that left.
+/// The current members and the nodes that have left.
 #[derive(Debug)]
 pub struct MemberHistory {
     members: BTreeSet<NodeId>,

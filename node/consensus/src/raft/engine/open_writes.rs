@@ -1,5 +1,6 @@
-//! The writes of this process whose callers wait. Each has a ticket, so only one of its attempts is decided
-//! (G7). The state machine notes that outcome here, because the response to that attempt may get lost.
+//! Tracks this process's in-flight writes. Each has a write sequence ID, so only one of its
+//! attempts takes effect (G7). The state machine records the outcome here, because the response to
+//! that attempt may be lost.
 
 use curfew_model::command::{Outcome, Refusal, Ticket};
 use curfew_model::domain::LogIndex;

@@ -1,4 +1,4 @@
-//! Reads the state of this node from its disk.
+//! Loads this node's state from disk.
 
 use super::dropped::{self, DroppedEntry, RecoveryRefusal};
 use super::failed_entry::try_apply;

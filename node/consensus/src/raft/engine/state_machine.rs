@@ -1,7 +1,7 @@
 //! The state machine for openraft. It decodes entries, applies them in memory, sends the changed
 //! rows to the table writer, and reports the events to the [`Listener`].
 //!
-//! On every node, events are reported only here, as a consequence of applying.
+//! On every node, events originate only here, as a result of applying entries.
 
 use super::contradiction::Contradiction;
 use super::failed_entry::{self, CommandKind, FailedEntry};
@@ -398,8 +398,7 @@ impl AppliedIndex {
         *self.0.borrow()
     }
 
-    /// Waits until this node has applied `index`. Waits for ever when the state machine has
-    /// stopped.
+    /// Waits until this node has applied `index`. Never returns if the state machine has stopped.
     pub(crate) async fn at_least(&self, index: LogIndex) {
         if self
             .0

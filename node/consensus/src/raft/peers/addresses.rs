@@ -1,8 +1,8 @@
-//! Addresses of members that differ from those in the membership.
+//! Member addresses that differ from those recorded in the membership.
 //!
-//! The membership changes only through the log, which needs a majority. If the machines of a
-//! majority have new addresses, their nodes must find each other first. The handshake proves who
-//! responds, so a wrong address does no harm here.
+//! The membership changes only through the log, which requires a quorum. If a majority of the
+//! machines have new addresses, their nodes must find each other first. The handshake authenticates
+//! the peer, so trying a wrong address is harmless.
 
 use curfew_model::domain::NodeId;
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Default)]
 pub(crate) struct MovedMembers(Mutex<BTreeMap<NodeId, Moved>>);
 
-/// The present address of a member, and the address that the membership had when this node learned
-/// of the present one. If the membership has changed since, it is the newer source.
+/// A member's current address, and the address that the membership listed when this node learned
+/// the current one. If the membership has changed since then, it takes precedence.
 struct Moved {
     recorded: String,
     present: String,

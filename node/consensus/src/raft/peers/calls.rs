@@ -1,5 +1,5 @@
-//! Requests to other nodes. One connection per node carries many requests at once, and responses
-//! arrive in any order. Large writes have a second connection: a vote must not wait for a megabyte.
+//! Requests to other nodes. One connection per node multiplexes many requests, and responses can
+//! arrive in any order. Large writes use a second connection so that they do not delay votes.
 
 use super::handshake::dial_member;
 use super::local::Local;
@@ -95,11 +95,11 @@ impl Calls {
         }
     }
 
-    /// Sends a request to a member and waits for the response, at most `ms` milliseconds in total,
-    /// and what the distance to that member adds.
+    /// Sends a request to a member and waits for the response, for at most `ms` milliseconds plus
+    /// an allowance for the latency to that member.
     ///
     /// # Errors
-    /// See [`PeerCallError`]. After [`PeerCallError::NotSent`], a write was certainly not done.
+    /// See [`PeerCallError`]. After [`PeerCallError::NotSent`], a write was definitely not applied.
     pub(crate) async fn ask(
         &self,
         to: NodeId,
@@ -185,8 +185,8 @@ impl Calls {
         open.post(number, frame)
     }
 
-    /// The open connection of a line. A new one is made in a task of its own: at a distance, that takes
-    /// longer than a request may wait.
+    /// Returns the line's open connection. A new connection is established in a separate task,
+    /// because over long distances that takes longer than a request may wait.
     async fn connected(
         &self,
         line: &CallLine,

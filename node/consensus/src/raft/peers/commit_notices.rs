@@ -1,8 +1,8 @@
-//! Tells a far member what is committed, while entries are on their way to it.
+//! Notifies a distant member of the commit index while entries are still in flight to it.
 //!
-//! openraft would do that with an empty append. The response to the entries before that append must then
-//! wait for the response to it (`AppendRun::next_is_empty`), so their write would take up to one more round
-//! trip. A notice is the same message, but openraft does not know of it.
+//! openraft would do this with an empty append. The response to the preceding entries would then
+//! have to wait for the response to that append (`AppendRun::next_is_empty`), adding up to one
+//! round trip to their write. A notice is the same message, but is sent without involving openraft.
 
 use super::local::Local;
 use super::wire::Append;

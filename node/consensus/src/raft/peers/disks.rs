@@ -1,9 +1,9 @@
-//! What this node knows about the disks of the members, to recognise a disk that was put back from
-//! an older copy (G1). The rules are in `model/src/domain/disk.rs`.
+//! Tracks the members' disks in order to detect a disk that was restored from an older copy (G1).
+//! The rules are in `model/src/domain/disk.rs`.
 //!
-//! Two nodes tell each other about their disks in each handshake. The leader also knows what each
-//! member has acknowledged. Every member asks the leader for this knowledge once a second, and
-//! stores it on its own disk. So the next leader knows it too.
+//! Nodes exchange disk information in each handshake, and the leader also knows what each member
+//! has acknowledged. Every member fetches this information from the leader once per second and
+//! persists it, so that the next leader has it too.
 
 use curfew_model::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, LogIndex, NodeId};
 use curfew_store::HistoryFile;

@@ -1,4 +1,4 @@
-//! How far away the other nodes are, and what that adds to the time-outs.
+//! Measures the round-trip time to the other nodes, and derives how much to extend timeouts.
 
 use curfew_model::domain::NodeId;
 use std::collections::{BTreeMap, VecDeque};
@@ -58,9 +58,9 @@ impl RoundTrips {
     }
 }
 
-/// What a round trip adds to a time-out that fits one LAN, milliseconds. It covers the four round
-/// trips of a new connection, and from 20 ms on two lost packets. It has no step, so a node that a
-/// busy machine measures a little too high loses little.
+/// How much to extend a LAN timeout for a given round-trip time, in milliseconds. This covers the
+/// four round trips of a new connection and, from 20 ms up, two lost packets. The function is
+/// continuous, so a slightly inflated measurement on a busy machine has little effect.
 pub(crate) const fn slack_ms(round_trip_ms: u64) -> u64 {
     let for_losses = round_trip_ms.saturating_mul(20);
     let for_losses = if for_losses < RETRANSMISSIONS_MS {

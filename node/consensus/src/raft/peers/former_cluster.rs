@@ -1,8 +1,8 @@
-//! The cluster to which this machine has belonged, as far as other nodes say so.
+//! The cluster that this machine previously belonged to, according to other nodes.
 //!
-//! A data directory may be empty because its volume was not mounted, or because the data was lost.
-//! After a restore or a recovery, the old cluster may run beside the new one. Then both accept the
-//! same sessions, and neither gets the revocations of the other.
+//! A data directory may be empty because its volume was not mounted or its data was lost. After a
+//! restore or a recovery, the old cluster may also be running alongside the new one. Both then
+//! accept the same sessions, and neither receives the other's revocations.
 
 use super::wire::Hello;
 use curfew_model::domain::{ClusterId, NodeId};

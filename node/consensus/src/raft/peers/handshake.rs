@@ -1,9 +1,9 @@
 //! The handshake between two nodes, over TLS. Both send a [`Hello`], prove that they hold the
 //! common cluster secrets, and then check each other.
 //!
-//! Three values identify a node: its node id, the uuid of its store, and its TLS key. A known id
-//! with another uuid or key is refused. An empty disk under an old id must neither vote nor be
-//! counted, and the cluster secret alone does not make a node a member (G1).
+//! A node is identified by three values: its node ID, its store's UUID, and its TLS key. A known ID
+//! with a different UUID or key is rejected, because an empty disk under an old ID must not vote or
+//! count toward a quorum, and the cluster secret alone does not grant membership (G1).
 
 use super::distance::{EARTH_MS, slack_ms};
 use super::known_peers::Announced;

@@ -1,5 +1,5 @@
-//! What this node knows of other nodes: what each has announced in its last handshake, why one side
-//! refused the other, and which members receive a snapshot from this node.
+//! What this node knows about other nodes: what each announced in its last handshake, why a
+//! connection was rejected, and which members are receiving a snapshot from this node.
 
 use super::wire::{Place, WireError};
 use curfew_model::domain::{NodeId, StoreUuid};

@@ -1,5 +1,5 @@
-//! What all parts of the module `raft` need of this node: its identity, its settings, its store,
-//! and openraft once it runs.
+//! The local state shared by all of the `raft` module: this node's identity, settings, and store,
+//! and the openraft instance once it is running.
 
 use super::addresses::MovedMembers;
 use super::backoff::Backoff;
@@ -37,7 +37,7 @@ use tokio::sync::oneshot;
 pub struct ConsensusSettings {
     /// This node's id.
     pub node_id: NodeId,
-    /// The commit from which the program was built.
+    /// The commit from which the binary was built.
     pub commit: &'static str,
     /// Its addresses as others reach them.
     pub advertised: Advertised,
@@ -343,7 +343,7 @@ impl Local {
         answer.await.ok()
     }
 
-    /// What the distance adds to the time-out of a step that needs a majority, milliseconds.
+    /// The latency allowance added to the timeout of a step that needs a quorum, in milliseconds.
     pub(crate) fn slack_ms(&self) -> u64 {
         slack_ms(self.farthest_voter_ms())
     }
@@ -372,8 +372,8 @@ impl Local {
         bounds.last.is_none() && bounds.last_purged.is_none() && self.members().is_empty()
     }
 
-    /// The addresses at which to try to reach a node: `recorded`, and the present address if the
-    /// member has moved. Fault injection may replace both.
+    /// The addresses at which to try a node: `recorded`, and its current address if it has moved.
+    /// Fault injection can replace both.
     pub(crate) fn addresses_of(&self, id: NodeId, recorded: &str) -> Vec<String> {
         match faults::enabled().and_then(|faults| faults.peer_addresses.get(&id)) {
             Some(other) => vec![other.clone()],

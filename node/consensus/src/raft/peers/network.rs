@@ -1,5 +1,5 @@
-//! Connects openraft to its peers. Appends are pipelined on a connection of their own, votes are
-//! single requests, and snapshots are sent in chunks of limited size.
+//! Connects openraft to its peers. Appends are pipelined on a dedicated connection, votes are
+//! single requests, and snapshots are sent in bounded chunks.
 
 use super::calls::{Calls, PeerCallError};
 use super::commit_notices::CommitNotices;
@@ -261,11 +261,13 @@ fn to_append(request: AppendEntriesRequest<Engine>) -> Append {
     }
 }
 
-/// Whether the member is known to have the entry before those of this request. Each entry answers once,
-/// so that openraft's search ends.
+/// Whether the member is known to have the entry preceding this request's entries, so that the
+/// request can be answered locally. Each entry is used only once, so that openraft's search
+/// terminates.
 ///
-/// Such an answer commits nothing, because the entry is committed. It also confirms no leadership (G2):
-/// openraft takes only a response that covers an entry of the request, or an empty request, for that.
+/// Such a response commits nothing, because the entry is already committed. Nor does it confirm
+/// leadership (G2): for that, openraft requires a response that covers one of the request's
+/// entries, or a response to an empty request.
 fn is_answered_by(
     common: &mut RangeInclusive<LogIndex>,
     request: &AppendEntriesRequest<Engine>,
@@ -462,8 +464,8 @@ impl PeerClient {
 
     async fn ballot(&self, call: PeerRequest) -> Result<VoteResponse<Engine>, RPCError<Engine>> {
         let answered = self.calls.ask(self.target, call, VOTE_TIMEOUT_MS).await?;
-        // This node may have learned only in the handshake before this request that its disk was
-        // put back from an older copy.
+        // This node may have learned only in the handshake for this request that its disk was
+        // restored from an older copy.
         if self.local.disks.went_back() {
             return Err(unreachable(
                 &"another member has a newer disk and must become the leader",

@@ -1,5 +1,5 @@
-//! Limits the warnings about peers. Any machine can connect to the peer port as often as it likes,
-//! and can choose a part of the reason that is logged.
+//! Rate-limits warnings about peers. Any machine can connect to the peer port repeatedly, and can
+//! control part of the logged reason.
 
 use curfew_platform::clock::BootTime;
 use std::collections::BTreeMap;

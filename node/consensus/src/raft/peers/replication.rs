@@ -100,8 +100,8 @@ async fn take_snapshot(
         .map_err(|error| refused(&error))?;
     loop {
         send(frames, &SnapshotAnswer::More(())).await?;
-        // Without this limit, a sender that dies unnoticed would leave an unfinished snapshot
-        // behind for ever.
+        // Without this timeout, a sender that crashes silently would leave an unfinished snapshot
+        // behind forever.
         let chunk: SnapshotChunk = within(snapshot_step_ms(offer.bytes), receive(frames)).await?;
         let last = chunk.last;
         let written = machine::spawn_blocking(move || {

@@ -1,5 +1,5 @@
-//! Responds to the requests of peers. The handler of the cluster responds to all requests of
-//! members that are not about votes.
+//! Responds to peer requests. All requests from members, except those about votes, are passed to
+//! the cluster's handler.
 
 use super::handshake::known;
 use super::join::Decision;
@@ -18,7 +18,8 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
-/// How many requests of one connection are handled at once. Further ones wait in the connection.
+/// The maximum number of concurrent requests per connection. Additional requests wait in the
+/// connection's buffer.
 const REQUESTS_MAX: usize = 512;
 
 /// Handles what the peer protocol cannot decide itself.

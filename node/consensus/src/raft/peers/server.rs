@@ -1,7 +1,8 @@
-//! The peer listener. It does the handshake, then serves each connection for its one purpose.
+//! The peer listener. It performs the handshake, then serves each connection according to its
+//! purpose.
 //!
-//! Handshakes have their own runtime: any machine can ask for one, and its signatures take a tenth
-//! of a millisecond each.
+//! Handshakes run on a dedicated runtime, because any machine can start one and each signature
+//! takes about 0.1 ms.
 
 use super::handshake::{Dialler, HANDSHAKE_TIMEOUT_MS, ProvenPeer, answer};
 use super::local::Local;

@@ -1,8 +1,9 @@
-//! Keeps connections for appends ready, so that a new leader is quick at a distance.
+//! Keeps spare append connections open, so that a new leader can quickly replicate to distant
+//! members.
 //!
-//! A new connection takes four round trips. After it, openraft searches for the end of the member's
-//! log by halving, with one round trip for each step. A spare connection knows how much of the log the
-//! member has, which answers most of these steps.
+//! A new connection takes four round trips. openraft then runs a binary search for the end of the
+//! member's log, at one round trip per step. A spare connection knows how much of the log the
+//! member has, so it can resolve most of these steps locally.
 
 use super::wire::Frames;
 use curfew_model::domain::{LogIndex, NodeId};

@@ -1,9 +1,10 @@
 //! TLS 1.3 between nodes, without any configuration.
 //!
-//! A node shows its public key instead of a certificate (RFC 7250), so there are no expiry dates,
-//! authorities or renewals. TLS proves that the peer holds the private key, but not whose key it
-//! is. The module `handshake` compares the key with the membership. It also proves the cluster
-//! secret over [`Secured::binding`], so that a relay that terminates TLS on both sides is refused.
+//! A node presents a raw public key instead of a certificate (RFC 7250), so there are no expiration
+//! dates, authorities, or renewals. TLS proves that the peer holds the private key, but not whose
+//! key it is, so the `handshake` module compares the key with the membership. It also binds the
+//! proof of the cluster secret to [`Secured::binding`], which defeats a relay that terminates TLS
+//! on both sides.
 
 use super::wire::WireError;
 use crate::machine::TcpStream;

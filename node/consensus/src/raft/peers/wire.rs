@@ -105,11 +105,11 @@ pub(crate) async fn within<T>(
         .unwrap_or(Err(WireError::TimedOut(ms)))
 }
 
-/// Writes queued frames until the connection fails or all senders are gone. Frames that wait
-/// together are flushed together.
+/// Writes queued frames until the connection fails or all senders are dropped. Frames that are
+/// queued together are flushed together.
 ///
-/// The caller must read from the connection at the same time: two nodes that only write would wait
-/// for each other for ever.
+/// The caller must read from the connection concurrently, because two nodes that only write would
+/// deadlock.
 pub(crate) async fn write_queued(
     mut sink: impl Sink<Bytes, Error = io::Error> + Unpin,
     mut queued: mpsc::Receiver<Bytes>,
@@ -319,7 +319,7 @@ pub(crate) struct Pong {
 pub(crate) struct MemberClock {
     /// Its wall clock, milliseconds.
     pub(crate) wall_ms: u64,
-    /// Whether its kernel reports that the wall clock is synchronised.
+    /// Whether its kernel reports that the wall clock is synchronized.
     pub(crate) synchronised: bool,
     /// Cluster time, as the bits of a [`Stamp`](curfew_model::domain::Stamp); `None` if the member does
     /// not know it.
@@ -353,10 +353,10 @@ pub(crate) struct NodeFacts {
 pub struct MemberHealth {
     /// The conditions of `/readyz` that do not hold, each with its reason.
     pub failing: BTreeMap<String, String>,
-    /// The present certificates, by the name of their listener. `None` if the cluster's CA has not
-    /// issued one yet.
+    /// The current certificates, by listener name. `None` if the cluster's CA has not issued one
+    /// yet.
     pub certificates: BTreeMap<String, Option<Validity>>,
-    /// In how many seconds its disk is full at the present pace, if that is in sight.
+    /// The estimated seconds until its disk is full at the current rate, if the disk is filling up.
     #[serde(with = "codec::Since::<22>")]
     pub disk_full_in_seconds: Option<u64>,
     /// What it has recently refused applications.
@@ -381,14 +381,15 @@ pub struct Provision {
     pub memory_bytes: Option<u64>,
     /// Whether its scheduled backups are on the file system of its data.
     pub backs_up_to_own_disk: bool,
-    /// `None` if it writes no parts beside its backups.
+    /// `None` if it does not write a revocation log alongside its backups.
     pub parts: Option<PartsStatus>,
 }
 
 /// The parts in which a node notes what has ended since its backups.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PartsStatus {
-    /// The time up to which the stored parts reach. Before the first one: when the node began.
+    /// The time up to which the stored revocation log is complete. Until the first file is stored,
+    /// the time at which the node began writing.
     pub until: Moment,
     /// Whether parts are missing after the newest backup.
     pub has_gap: bool,
@@ -647,7 +648,7 @@ tagged! {
     }
 }
 
-/// Forwarded writes with more bytes have a connection of their own.
+/// Forwarded writes larger than this use a dedicated connection.
 const SMALL_WRITES_MAX_BYTES: usize = 256 * 1024;
 
 impl PeerRequest {
@@ -765,7 +766,7 @@ tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum ProposalResult {
         1 => Done((LogIndex, Outcome)),
-        /// Certainly not done, with one of the codes `NOT_DONE_...`.
+        /// Definitely not applied, with one of the `NOT_DONE_...` codes.
         2 => NotDone(u8),
         /// Perhaps done.
         3 => Unknown(()),

@@ -1,4 +1,4 @@
-//! Work that waits for a disk or a network, and the reasons of its failures.
+//! Runs blocking disk and network work, and reports why it failed.
 
 use std::io;
 

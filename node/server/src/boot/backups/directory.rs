@@ -84,7 +84,7 @@ fn name(node: NodeId, at: Moment) -> String {
     format!("curfew-{node}-{time}Z{ENDING}")
 }
 
-/// The node that has written a file with this name; `None` if it is no scheduled backup.
+/// Returns the node that wrote the file with this name, or `None` if it is not a scheduled backup.
 fn node_of(name: &str, ending: &str) -> Option<NodeId> {
     let (node, time) = name
         .strip_prefix("curfew-")?

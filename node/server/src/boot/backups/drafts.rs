@@ -1,4 +1,5 @@
-//! The parts that a node has yet to store. They wait here while the place of the backups fails.
+//! Revocation log files that the node has not stored yet. They are buffered here while the backup
+//! destination is unavailable.
 
 use curfew_backup::{EndedStep, ExistingApiKey, ExportedPolicy};
 use curfew_model::domain::{LogIndex, Moment, Position};
@@ -10,7 +11,8 @@ const PART_BYTES: usize = 256 << 10;
 const PART_STEPS: u32 = 1_800;
 /// Above this many bytes, the oldest drafts are dropped. That leaves a gap, and a new backup ends it.
 const WAITING_MAX_BYTES: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
-/// After this many steps without news, the newest part is stored again with its later time.
+/// After this many steps without changes, the newest revocation log file is stored again with an
+/// updated time.
 const QUIET_STEPS: u32 = 2;
 
 #[derive(Clone, Debug)]

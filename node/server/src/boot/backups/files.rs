@@ -1,5 +1,5 @@
-//! Where backups are: files, or objects in S3-compatible storage. A path that begins with `s3://`
-//! names an object.
+//! Backup locations: local files, or objects in S3-compatible storage if the path begins with
+//! `s3://`.
 
 use crate::bucket::{Bucket, S3Address, S3Settings, Upload, is_s3};
 use curfew_backup::{Backup, BackupError, BackupHeader, NewBackupFile};

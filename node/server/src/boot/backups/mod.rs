@@ -1,5 +1,5 @@
-//! What a node stores by itself if `backup.directory` is set: backups on a schedule, and parts with
-//! what has ended since. The cluster secret encrypts both.
+//! What a node stores automatically if `backup.directory` is set: scheduled backups, and a
+//! revocation log of what has ended since. Both are encrypted with the cluster secret.
 
 mod blocking;
 pub(super) mod directory;

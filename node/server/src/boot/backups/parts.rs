@@ -1,8 +1,8 @@
-//! The parts beside the backups. Each has what ended in a range of log indexes, so a restore can keep
-//! the other sessions. The ranges of different nodes overlap.
+//! The revocation log files stored alongside the backups. Each records what ended in a range of log
+//! indexes, so that a restore can keep the other sessions. The ranges of different nodes overlap.
 //!
-//! A part is `revocations/CLUSTER-NODE-INDEX.ended`, and begins after that index. Its header says
-//! where it ends. A node replaces its newest part until it begins the next one.
+//! A file is named `revocations/CLUSTER-NODE-INDEX.ended` and begins after that index. Its header
+//! specifies where it ends. A node keeps overwriting its newest file until it starts the next one.
 
 use super::files::BackupFiles;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Position};
@@ -137,7 +137,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Each node writes parts one after the other, and is down for a while between some of them.
+        /// Each node writes revocation log files sequentially, with downtime between some of them.
         #[test]
         fn every_missing_index_is_a_gap(
             nodes in prop::collection::vec(prop::collection::vec((0..3_u64, 1..6_u64), 0..6), 1..4),

@@ -1,4 +1,5 @@
-//! Makes a backup whenever the newest one is too old, or its parts would not keep the sessions.
+//! Creates a backup whenever the newest one is too old, or its revocation log would not be enough
+//! to keep the sessions.
 
 use super::blocking::{run_blocking, shorten};
 use super::directory::{BackupDirectory, Former, check_backup_directory, is_due};

@@ -1,5 +1,6 @@
-//! Writes the parts of this node. Reading the state and storing run side by side: the state forgets a
-//! revocation after minutes, and a bucket can fail for longer.
+//! Writes this node's revocation log. Reading the state and storing the files run concurrently,
+//! because the state discards a revocation after minutes and a bucket can be unavailable for
+//! longer.
 
 use super::blocking::{run_blocking, shorten};
 use super::drafts::{Draft, Drafts};
@@ -37,7 +38,7 @@ pub(super) struct PartWriter {
     place: PathBuf,
     drafts: Mutex<Drafts>,
     has_drafts: Notify,
-    /// Whether the stored parts may have a gap once the drafts are stored.
+    /// Whether the stored revocation log may have a gap once the drafts are stored.
     was_interrupted: AtomicBool,
     /// Tells the schedule to look at the place.
     pub(super) look: Notify,
@@ -200,7 +201,7 @@ fn encrypt(draft: &Draft, ring: &SecretRing) -> io::Result<Vec<u8>> {
         release: env!("CARGO_PKG_VERSION").to_owned(),
         content_bytes: draft.lines.len() as u64,
         protection: Protection::by_secret(ring),
-        // Each version of a part has a key of its own.
+        // Each version of a file is encrypted with a unique key.
         salt: dice::bytes(),
     };
     let key = BackupKey::derive(&header, Some(ring), None).map_err(io::Error::other)?;

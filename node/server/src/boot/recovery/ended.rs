@@ -1,4 +1,5 @@
-//! Ends in the state of a backup what has ended since, according to an export or to the parts.
+//! Applies an export or the revocation log to a backup's state, ending everything that has ended
+//! since the backup.
 
 use super::other_clusters::end_by_other_cluster;
 use super::part::{Part, fingerprints};

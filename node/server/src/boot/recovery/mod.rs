@@ -1,4 +1,5 @@
-//! What an operator does at the data directory when the cluster cannot help itself.
+//! Recovery operations that an operator runs on the data directory when the cluster cannot recover
+//! automatically.
 
 pub(crate) mod ended;
 pub(crate) mod newest;

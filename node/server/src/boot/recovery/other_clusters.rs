@@ -1,7 +1,7 @@
-//! The logouts that other clusters have stored in the place of a backup.
+//! Revocations that other clusters have stored in the same backup destination.
 //!
-//! After a restore or a recovery, two clusters may have had the same sessions and API keys. A logout
-//! in either of them must hold.
+//! After a restore or a recovery, two clusters may have had the same sessions and API keys. A
+//! revocation in either cluster must be honored.
 
 use super::part::Part;
 use crate::boot::backups::files::BackupFiles;

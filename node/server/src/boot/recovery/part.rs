@@ -1,4 +1,4 @@
-//! Reads one part for a restore.
+//! Reads one revocation log file for a restore.
 
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::PartFile;

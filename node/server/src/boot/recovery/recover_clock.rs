@@ -1,9 +1,9 @@
 //! Sets cluster time back, or accepts a wall clock, when an operator asks for it (G5).
 //!
-//! `curfew recover clock` writes a request to the data directory. The node that runs there
-//! processes it and writes an answer. Only a user who can write to the data directory can do this.
-//! The two files contain no secret, but have the same permissions as one: a file that other users
-//! could have written is refused.
+//! `curfew recover clock` writes a request file to the data directory, and the node running there
+//! processes it and writes a response file. Only a user with write access to the data directory can
+//! do this. The files contain no secrets but have the same permissions as secret files, and a file
+//! that other users could have written is rejected.
 
 use crate::boot::runtimes::OwnRuntime;
 use crate::config::{Secret, keep_secret_again, read_request};
@@ -24,7 +24,7 @@ const LOG_TARGET: &str = "curfew_node::boot::recover_clock";
 
 /// The name of the request file in the data directory.
 pub const RECOVER_CLOCK_FILE: &str = "recover-clock";
-/// The name of the answer file in the data directory.
+/// The name of the response file in the data directory.
 const ANSWER_FILE: &str = "recover-clock.answer";
 /// Milliseconds between two checks for a request.
 const CHECK_INTERVAL_MS: u64 = 250;
@@ -118,7 +118,7 @@ impl RecoverClockRequest {
         remove(&self.data_dir.join(RECOVER_CLOCK_FILE))
     }
 
-    /// Returns the answer to this request and removes it; `None` while there is no answer.
+    /// Returns and removes the response to this request, or `None` if there is no response yet.
     ///
     /// # Errors
     /// The file cannot be read or removed.
@@ -128,7 +128,7 @@ impl RecoverClockRequest {
             return Ok(None);
         };
         let mut words = text.splitn(3, ' ');
-        // The file may still contain the answer to an earlier request.
+        // The file may still contain the response to an earlier request.
         let (Some(id), Some(word), Some(sentence)) = (words.next(), words.next(), words.next())
         else {
             return Ok(None);

@@ -1,12 +1,12 @@
-//! `curfew recover quorum`: makes a node that has survived the loss of a majority the only member
-//! of a new cluster.
+//! `curfew recover quorum`: turns a node that survived the loss of quorum into the only member of a
+//! new cluster.
 //!
-//! The node cannot know which writes the lost members had. So the new cluster follows the same rule
-//! as a restore: unless the operator decides otherwise, every session ends.
+//! The node cannot know which writes the lost members had, so the same rule applies as for a
+//! restore: every session is revoked unless the operator decides otherwise.
 //!
-//! With `--before`, the new cluster begins before an entry that no member could apply. A write is
-//! acknowledged only after it is applied, so the state has every acknowledged one, and the sessions
-//! stay (G5).
+//! With `--before`, the new cluster starts just before an entry that no member could apply. A write
+//! is acknowledged only after it is applied, so the state contains every acknowledged write and the
+//! sessions are kept (G5).
 
 use super::restore::{KeptState, Origin, Restored, begin_cluster};
 use crate::boot::BootError;
@@ -38,7 +38,8 @@ pub struct DroppedEntries {
     pub first: LogIndex,
     /// The periodic tasks that would write the first again.
     pub tasks: &'static [PeriodicTask],
-    /// What they would have revoked, each with the index of its entry. The texts have user ids.
+    /// Descriptions of what they would have revoked, each with its entry's index. The descriptions
+    /// contain user IDs.
     pub revocations: Vec<(LogIndex, String)>,
 }
 

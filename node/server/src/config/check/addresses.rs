@@ -1,4 +1,4 @@
-//! Checks the addresses: which ones fit together, and which ones need TLS.
+//! Validates the addresses: which combinations are allowed, and which require TLS.
 
 use super::{ConfigCheck, MIB};
 use crate::config::kept::formed::is_joined_file;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// The most names in `redis.user_fields`.
 const USER_FIELDS_MAX: usize = 16;
-/// The longest name in `redis.user_fields`, bytes.
+/// The maximum length of a name in `redis.user_fields`, in bytes.
 const USER_FIELD_MAX_BYTES: usize = 128;
 /// The most names in `sentinel.names`.
 const SENTINEL_NAMES_MAX: usize = 16;

@@ -1,8 +1,8 @@
-//! `flags.toml` in the data directory: the flags that a node keeps for its next start, so that a
-//! restart without them does not cut off the applications. A node that joins gets them from its
+//! `flags.toml` in the data directory: the flags that a node saves for its next start, so that
+//! restarting without them does not disconnect applications. A joining node inherits them from its
 //! cluster. All other sources of settings override this file.
 //!
-//! The flags are not in `joined.toml`, because earlier releases refuse a setting that they do not know.
+//! The flags are not stored in `joined.toml`, because earlier releases reject unknown settings.
 
 use crate::config::settings_file::text_of;
 use crate::config::{Secret, keep_secret_again};

@@ -1,12 +1,12 @@
-//! What a node writes next to its store about its cluster.
+//! The files that a node writes about its cluster, next to its store.
 //!
-//! `formed.json` has the facts of the cluster. With them, `curfew config check` can check the
-//! settings while the node runs, and the next process of the node knows the releases of members
-//! that are down.
+//! `formed.json` contains the cluster's properties. It lets `curfew config check` validate the
+//! settings while the node is running, and tells a restarted node the releases of members that are
+//! down.
 //!
-//! `joined.toml` has the settings that a node got when it joined; `curfew join` writes them. The
-//! operator's own settings override them, except for the node id: a data directory belongs to one
-//! id.
+//! `joined.toml`, written by `curfew join`, contains the settings that the node received when it
+//! joined. The operator's settings override them, except for the node ID, because a data directory
+//! belongs to one ID.
 
 use crate::config::address::advertised;
 use crate::config::error::{ConfigError, SettingProblem};
@@ -30,7 +30,7 @@ pub struct Formed {
     pub node_id: NodeId,
     /// The issuers of the cluster's JWTs: the current one, then the earlier ones.
     pub issuers: Vec<String>,
-    /// `aud` of the JWTs of a session without an audience of its own.
+    /// The JWT `aud` for sessions that do not specify an audience.
     pub default_audience: String,
     /// The newest peer protocol that each other member has announced to this node. Files of earlier
     /// releases lack it.
@@ -42,8 +42,8 @@ pub struct Formed {
 }
 
 impl Formed {
-    /// Writes the facts to the data directory, unless the files already contain them. The settings
-    /// of a node that has joined get the present addresses too.
+    /// Writes the cluster's properties to the data directory if they have changed. On a node that
+    /// joined, it also updates the saved settings with the current addresses.
     ///
     /// # Errors
     /// A file cannot be written.

@@ -1,7 +1,7 @@
-//! A file beside the data directory of a node that has joined others. It says that the data
-//! directory must not be empty: then its volume is not mounted, or the data is lost. Without this
-//! file, a node with an empty directory would form a new cluster and report that it is ready. Then
-//! it would get requests for sessions that it does not know.
+//! A file next to the data directory of a node in a multi-node cluster. If the file exists and the
+//! data directory is empty, the volume is not mounted or the data is lost. Without this file, such
+//! a node would form a new cluster, report that it is ready, and receive requests for sessions that
+//! it does not know.
 
 use crate::config::error::ConfigError;
 use crate::config::{Config, text_file};
@@ -64,7 +64,7 @@ impl Config {
     /// Checks that this node does not lose its place in a cluster by forming a new one.
     ///
     /// # Errors
-    /// The node would form a cluster of its own, but this machine belongs to another one.
+    /// The node would form a new cluster, but this machine already belongs to one.
     pub fn keeps_its_cluster(&self) -> Result<(), ConfigError> {
         let data_dir = &self.node.data_dir;
         if !self.cluster.alone() || belongs_to_cluster(data_dir) {

@@ -1,4 +1,4 @@
-//! The files in which a node keeps settings for its next start.
+//! The files in which a node saves settings for its next start.
 
 pub(super) mod flags;
 pub(super) mod formed;

@@ -1,9 +1,9 @@
-//! Reads the cluster secrets from a text.
+//! Parses cluster secrets.
 //!
-//! Secrets are separated by line ends, spaces or commas. A byte-order mark, quotes, `NAME=` and
-//! invisible characters around a secret are not part of it. Earlier releases treated them as part
-//! of it, so such a text yields both versions: first the bare secrets, then the secrets as earlier
-//! releases read them. A text that an earlier release accepted is never refused.
+//! Secrets are separated by newlines, spaces, or commas. A byte-order mark, quotes, `NAME=`, and
+//! invisible characters around a secret are not part of it. Earlier releases did treat them as part
+//! of the secret, so such input yields both versions: first the bare secrets, then the secrets as
+//! earlier releases read them. Input that an earlier release accepted is never rejected.
 
 use super::secret_value::Secret;
 use crate::config::text_file::{bare, decode, line_at};
@@ -14,7 +14,7 @@ const REMEDY: &str = "`curfew secret new` creates a valid one";
 /// The line lengths at which `openssl` and `base64` wrap their output, characters.
 const CUT_AT: [usize; 2] = [64, 76];
 
-/// The cluster secrets of a text, and a warning for the operator. The first secret encrypts.
+/// Parsed cluster secrets and a warning for the operator. The first secret is used for encryption.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClusterSecrets {
     pub(crate) secrets: Vec<Secret>,
@@ -122,8 +122,8 @@ fn in_json(text: &str) -> Option<String> {
     object.get("secret")?.as_str().map(str::to_owned)
 }
 
-/// A `#` followed by a space or the end of the line starts a comment. No release accepted a text
-/// with such a line.
+/// A `#` followed by a space or the end of the line starts a comment. No earlier release accepted
+/// input with such a line.
 fn is_comment(line: &str) -> bool {
     line.trim_start()
         .strip_prefix('#')

@@ -45,12 +45,12 @@ pub struct NodeSecrets {
 }
 
 impl Config {
-    /// Reads the secrets from the environment, else from the files in the settings, else from the
-    /// data directory. Writes nothing.
+    /// Reads each secret from the first source that has it: the environment, the configured file,
+    /// or the data directory. Writes nothing.
     ///
     /// # Errors
-    /// Other users can read a file; a secret is missing, too short or too long; or a cluster of
-    /// several nodes has no secret.
+    /// A file is readable by other users; a secret is missing, too short, or too long; or a
+    /// multi-node cluster has no secret.
     pub fn secrets(&self) -> Result<NodeSecrets, ConfigError> {
         self.secrets_with(&|name| std::env::var_os(name))
     }
@@ -191,7 +191,7 @@ impl Config {
     }
 }
 
-/// An API key as a text contains it.
+/// An API key extracted from a string.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ApiKeyText {
     pub key: String,
@@ -199,9 +199,10 @@ pub struct ApiKeyText {
     pub(crate) surrounded_by: Option<String>,
 }
 
-/// Returns the API key in a text. Quotes and `NAME=` around a key that Curfew generated (it has
-/// Curfew's prefix) are removed. Around a key that the operator chose, they stay: earlier releases
-/// read them as part of the key, and a cluster may know the key in that form.
+/// Extracts the API key from a string. Quotes and `NAME=` are stripped from a key that Curfew
+/// generated, which is recognized by its prefix. They are kept for a key that the operator chose,
+/// because earlier releases read them as part of the key and a cluster may know the key in that
+/// form.
 pub fn api_key_in(text: &str) -> ApiKeyText {
     let (whole, bare) = (text.trim(), bare(text));
     if bare.removed.is_empty() || bare.value.starts_with(API_KEY_PREFIX) || !is_visible(whole) {

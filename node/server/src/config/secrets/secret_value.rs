@@ -1,8 +1,8 @@
-//! A text that must not reach a log.
+//! A string that must never be logged.
 
 use std::fmt;
 
-/// A text that must not appear in logs or errors; its `Debug` output hides it.
+/// A string that must not appear in logs or errors. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 

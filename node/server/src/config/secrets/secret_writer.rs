@@ -41,7 +41,7 @@ impl SecretWriter {
     /// Opens a file to replace its content, or creates it.
     ///
     /// # Errors
-    /// The file cannot be written, or it is no file for a secret.
+    /// The file cannot be written, or it is not suitable for a secret.
     pub fn create_or_open(path: &Path) -> io::Result<Self> {
         let found = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::create(path),
@@ -106,8 +106,8 @@ impl SecretWriter {
     pub fn write(mut self, secret: &Secret) -> io::Result<()> {
         let mut bytes = [secret.reveal().as_bytes(), b"\n"].concat();
         let secret_bytes = bytes.len();
-        // One write covers the present text. So no reader finds a part of the old text behind the
-        // new secret.
+        // Overwrite all of the existing content in one write, so that no reader sees leftover bytes
+        // after the new secret.
         bytes.resize(secret_bytes.max(self.present_bytes), b'\n');
         self.file.write_all_at(&bytes, 0)?;
         let is_new = std::mem::take(&mut self.is_unused);

@@ -1,12 +1,12 @@
 //! A frame: what one sync adds to a segment.
 //!
-//! `[crc32c u32][length u32][first index u64][committed flag u8][committed position (16)][run]`, all
-//! big-endian. The run has `length` bytes, and the layout of log/layout.rs: each of its entries has a
-//! CRC of its own. The first CRC covers the rest of the header, the id of the store, the number of
-//! the segment and the offset of the frame. So a frame is valid only where it was written.
+//! `[crc32c u32][length u32][first index u64][committed flag u8][committed position (16)][run]`,
+//! all big-endian. The run is `length` bytes long and uses the layout in log/layout.rs, in which
+//! each entry has its own CRC. The first CRC covers the rest of the header, the store ID, the
+//! segment number, and the frame's offset, so a frame is valid only where it was written.
 //!
-//! A frame replaces all earlier entries from its first index on. A frame without entries only ends
-//! the log there.
+//! A frame replaces all earlier entries starting at its first index. A frame without entries just
+//! truncates the log at that index.
 
 use super::super::super::entry::LogPos;
 use super::super::super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};

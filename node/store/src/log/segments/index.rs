@@ -1,4 +1,4 @@
-//! Says in which frame each entry is.
+//! Maps each entry to the frame that contains it.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The entries of the log, in files that only grow at their end: `log/segments/<number>.seg`.
+//! The log entries, stored in append-only files: `log/segments/<number>.seg`.
 //!
 //! A sync costs one write and one `fdatasync`, and each entry is written once. sled writes an entry
 //! about five times, and wakes seven threads twice for each sync.

@@ -1,7 +1,7 @@
 //! Finds the frames of all segments when the store is opened. Changes nothing on the disk.
 //!
-//! Each frame is synced before the next one is written. So a crash can tear only the last frame of the
-//! last segment, and that frame was never acknowledged. Any other broken frame is damage.
+//! Each frame is synced before the next one is written, so a crash can tear only the last frame of
+//! the last segment, which was never acknowledged. Any other invalid frame indicates corruption.
 
 use super::super::super::entry::LogPos;
 use super::super::super::error::OpenError;
@@ -18,7 +18,7 @@ use std::{fs, io};
 pub(in crate::log) struct FoundSegments {
     /// The numbers of the segments.
     pub(super) numbers: Range<u64>,
-    /// How many bytes of the last segment are whole frames.
+    /// How many bytes of the last segment consist of complete frames.
     pub(super) whole_bytes: u64,
     /// The header of the newest frame.
     newest: Option<FrameHeader>,

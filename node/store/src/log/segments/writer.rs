@@ -100,7 +100,7 @@ impl SegmentWriter {
         self.is_due = true;
     }
 
-    /// The entries of a frame have no gap, so the present frame must be finished first.
+    /// A frame's entries must be contiguous, so the current frame has to be finished first.
     fn continue_at(&mut self, index: u64) -> Result<(), StoreError> {
         self.sync()?;
         self.entries = index..index;
@@ -166,7 +166,7 @@ impl SegmentWriter {
         Ok(file)
     }
 
-    /// Lets the next frame begin a new segment, so that a later purge can delete the present one.
+    /// Makes the next frame start a new segment, so that a later purge can delete the current one.
     pub(in crate::log) fn close_segment(&mut self) {
         self.last.take_if(|(_, len)| *len > 0);
     }

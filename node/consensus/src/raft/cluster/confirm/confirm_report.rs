@@ -1,5 +1,5 @@
-//! What each node reports in a confirmation, the form in which the report is sent, and the
-//! verifiers that no report counts (G4).
+//! Each node's report for a confirmed revocation, its wire format, and the verifiers that no report
+//! accounts for (G4).
 
 use crate::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why, lease_ms};
 use crate::raft::peers::wire::{ConfirmReport, ConfirmRow};
@@ -163,7 +163,7 @@ pub(crate) fn decode_report(report: ConfirmReport) -> Report {
 // keys. A confirmation does not wait for these verifiers: only the time that they have declared
 // themselves limits how long they accept.
 
-/// How many groups a response names. Further ones are only counted.
+/// The maximum number of groups listed in a response. Any additional groups are only counted.
 pub(crate) const UNVOUCHED_MAX: usize = 64;
 /// The largest `max_staleness` that a policy can have had when an earlier stream was lost,
 /// milliseconds.

@@ -1,13 +1,13 @@
-//! Confirmed revocation (G4): waits until no node and no counted verifier can accept what was
-//! revoked.
+//! Confirmed revocation (G4): waits until no node and no tracked verifier can accept the revoked
+//! sessions.
 //!
-//! There are two paths. The early path counts acknowledgements. It is complete when every member
-//! has applied the revocation, and when every verifier that follows a member, or recently followed
-//! one, has acknowledged it or has no valid lease left.
+//! There are two paths. The early path counts acknowledgments. It completes when every member has
+//! applied the revocation, and every verifier that follows a member, or recently followed one, has
+//! either acknowledged it or no longer holds a valid lease.
 //!
-//! The timer path waits until every lease from before the commit has expired. It counts on this
-//! node's boot clock, from the moment at which this node knew of the commit. It needs no response
-//! from any node, and is taken whenever the early path is in doubt.
+//! The timer path waits until every lease from before the commit has expired, measured on this
+//! node's boot clock from when this node learned of the commit. It needs no response from any node,
+//! and is the fallback whenever the early path is inconclusive.
 
 pub(crate) mod confirm_report;
 
@@ -31,17 +31,16 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-/// How many confirmations a node runs at once. Further ones wait for a place.
+/// The maximum number of concurrent confirmations on a node. Additional ones are queued.
 pub const CONFIRMS_MAX: usize = 256;
 /// How long a confirmation waits for a place. Then it is refused, before anything is revoked. As
 /// long as all nodes and verifiers respond, a confirmation takes only some milliseconds.
 const PLACE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How many confirmations of other nodes may wait on a node. A further one gets the present status
-/// at once, and asks again.
+/// How many confirmations from other nodes may wait on a node. Beyond this limit, the caller
+/// immediately gets the current status and asks again.
 ///
-/// The confirmations that one node runs take half of the requests that its connection to a peer may
-/// have in flight. The other half stays free, for example for the read index that keeps the node
-/// fresh.
+/// One node's confirmations can use half of the in-flight requests of its connection to a peer. The
+/// other half stays available for requests such as the read index, which keeps the node fresh.
 const CONFIRM_WAITS_MAX: usize = 3 * CONFIRMS_MAX;
 /// How long ago a confirmation can have begun at most, milliseconds. This is more than the longest
 /// lease.
@@ -168,7 +167,7 @@ impl Confirmations {
         }
     }
 
-    /// How many confirmations this node runs at present.
+    /// The number of confirmations that this node is currently running.
     pub(crate) fn under_way(&self) -> u64 {
         CONFIRMS_MAX.saturating_sub(self.places.available_permits()) as u64
     }

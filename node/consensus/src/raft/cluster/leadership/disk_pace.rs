@@ -1,9 +1,9 @@
-//! Detects a disk that is too slow for the cluster, by how long committed entries wait until they
-//! are applied.
+//! Detects a disk that is too slow for the cluster, based on how long committed entries wait to be
+//! applied.
 //!
-//! On the leader a slow sync of the log delays nothing, because the other members make entries
-//! durable too. But applying waits when the disk is so slow that too many rows are queued for the
-//! tables. Then no write through this leader ends in time.
+//! A slow log sync on the leader delays nothing, because the other members also make entries
+//! durable. However, applying stalls when the disk is so slow that too many rows are queued for the
+//! tables, and every write through this leader then times out.
 
 use curfew_model::domain::LogIndex;
 

@@ -1,8 +1,9 @@
-//! Transfers of the leadership. A leader whose disk is full or slow, or whose wall clock is wrong,
-//! transfers it to a fitter member. A fit leader transfers it to a fit voter in a better place.
+//! Leadership transfers. A leader whose disk is full or slow, or whose wall clock is wrong,
+//! transfers leadership to a healthier member. A healthy leader transfers it to a healthy voter
+//! that is better placed.
 //!
-//! The leader learns about the disks of the other members with a `Propose` request that contains no
-//! command. A node of an older release responds with an empty list, and counts as fit.
+//! The leader probes the other members' disks with a `Propose` request that contains no command. A
+//! node running an older release responds with an empty list and is treated as healthy.
 
 pub(crate) mod disk_pace;
 mod placement;
@@ -39,8 +40,8 @@ const BALLAST_MS: u64 = 700;
 /// The shortest time between two transfers, milliseconds: writes wait until the next leader is
 /// elected.
 const TRANSFER_PAUSE_MS: u64 = 10_000;
-/// A leader transfers the leadership when its disk was slow for this many checks, which take at
-/// least 10 s. A member whose disk was slow for a single check is no better.
+/// A leader transfers leadership after its disk has been slow for this many checks, which take at
+/// least 10 s. A member whose disk was slow for even one check is not a candidate.
 const SLOW_CHECKS: u32 = 50;
 /// How long a node with a bad disk leaves an election to the others, milliseconds. Then it
 /// campaigns too, because nothing can be revoked without a leader.

@@ -1,4 +1,4 @@
-//! Decides whether another voter is a better place for the leader. It does no I/O.
+//! Decides whether another voter is better placed to be the leader. Performs no I/O.
 
 use crate::raft::cluster::monitor::PROMOTE_LAG_MAX;
 use crate::raft::peers::wire::Place;

@@ -1,8 +1,9 @@
-//! Nodes that join by invitation. The leader admits such a node as a learner, and gives it its vote
-//! later.
+//! Admits nodes that join by invitation. The leader adds such a node as a learner and later
+//! promotes it to voter.
 //!
-//! With two voters the cluster stops when either fails, so it is less available than with one. A
-//! second node therefore waits for a third, and both get their votes in one change.
+//! A cluster with two voters stops when either one fails, so it is less available than a single
+//! node. The second node therefore waits for a third, and both are promoted in one membership
+//! change.
 
 use super::former_self::ArrivingNode;
 use super::membership::{MEMBERS_MAX, Membership, check_addresses};

@@ -1,9 +1,9 @@
 //! A node announces its addresses to the other members after each start, and whenever the
-//! membership has other addresses for it.
+//! membership lists different addresses for it.
 //!
-//! The membership takes an address only if another member reaches the node there. So a wrong
-//! address in the settings leaves the old, working one in place. If the node hears no leader, it
-//! also looks for members that have moved.
+//! An address is recorded in the membership only if another member can reach the node there, so a
+//! misconfigured address never replaces a working one. A node that has lost contact with the leader
+//! also searches for members that have moved.
 
 use super::membership::{Membership, check_addresses};
 use crate::machine;
@@ -37,8 +37,8 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 const REFUSALS: u32 = 2;
 /// After how many rounds without a leader the node looks for members that have moved.
 const LEADERLESS_ROUNDS: u32 = 2;
-/// After how many rounds without any response the node reports the problem. The machines of a
-/// cluster may start one after the other.
+/// The number of rounds without any response before the node reports the problem. This allows for
+/// machines that start at different times.
 const SILENT_ROUNDS: u32 = 5;
 /// How long a member may take to check and record the addresses, milliseconds.
 const ANNOUNCE_TIMEOUT_MS: u64 = 3_000;
@@ -134,8 +134,8 @@ impl Announcer {
         if is_lost {
             self.find_members().await;
         }
-        // If the node has lost its leader, the other members may have restarted, and must learn the
-        // address again. Only a further round ends a problem.
+        // If the node has lost its leader, the other members may have restarted and need to learn
+        // the address again. A reported problem is cleared only by another round.
         if self.progress().recorded && is_known && !is_lost && self.problem().is_none() {
             return;
         }
@@ -222,7 +222,7 @@ impl Announcer {
         Err(format!("{why}; {advice}"))
     }
 
-    /// Returns whether this node hears no leader for longer than an election takes.
+    /// Returns whether this node has been without a leader for longer than an election takes.
     fn note_leader(&self, is_heard: bool) -> bool {
         let mut progress = self.progress();
         if is_heard {

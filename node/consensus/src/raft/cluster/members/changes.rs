@@ -1,5 +1,5 @@
-//! Changes of the membership and of the leadership. The leader makes them; other nodes send them to
-//! the leader.
+//! Membership and leadership changes. The leader executes them, and other nodes forward them to the
+//! leader.
 
 use super::admission::Admission;
 use super::announce::Announcer;

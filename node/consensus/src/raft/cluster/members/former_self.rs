@@ -1,6 +1,6 @@
-//! A machine that was installed again, or has lost its disk, joins as a new node. Its former node
-//! is still a member, and would stay a voter that never answers. So the leader removes the former
-//! node before it admits the new one.
+//! A machine that was reinstalled or lost its disk joins as a new node. Its previous node is still
+//! a member and would remain an unresponsive voter, so the leader removes it before admitting the
+//! new node.
 
 use crate::raft::cluster::membership_error::MembershipError;
 use crate::raft::cluster::monitor::{MemberMonitor, REACHABLE_MS};

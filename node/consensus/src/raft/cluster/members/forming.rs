@@ -1,14 +1,14 @@
-//! How a cluster forms (G1).
+//! Cluster formation (G1).
 //!
-//! Only an empty node with the lowest configured id forms the cluster, and only when every
-//! configured peer responds that it is empty and has the same list of peers. All other nodes wait
-//! until a membership names them. So a wrong list keeps the cluster from forming, and the log says
-//! how the lists differ.
+//! The empty node with the lowest configured ID forms the cluster, but only after every configured
+//! peer has confirmed that it is empty and has the same list of peers. All other nodes wait until a
+//! membership includes them. An incorrect list therefore prevents the cluster from forming, and the
+//! log shows how the lists differ.
 //!
-//! An empty node may have been a member that has lost its data. If its settings name other nodes,
-//! these refuse it, and it asks them for admission (`rejoin.rs`). If its settings name none, it
-//! would form a cluster of its own. So it first listens for a moment, because members keep
-//! connecting to the address of a member.
+//! An empty node may be a former member that lost its data. If its settings list other nodes, they
+//! reject it, and it asks them for admission (`rejoin.rs`). If its settings list none, it would
+//! form a separate cluster, so it first listens briefly for members that are still trying to
+//! connect to its address.
 
 use super::rejoin::{advice, ask_to_join};
 use crate::machine;

@@ -1,4 +1,4 @@
-//! Changes of the membership.
+//! Membership changes.
 
 use super::former_self::{ArrivingNode, former_selves};
 use crate::raft::cluster::leadership::leading;

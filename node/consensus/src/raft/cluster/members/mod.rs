@@ -1,4 +1,4 @@
-//! Who the members are: how a cluster forms, and how nodes join, move and leave.
+//! Cluster membership: how a cluster forms, and how nodes join, move, and leave.
 
 pub(crate) mod admission;
 pub(crate) mod announce;

@@ -1,11 +1,10 @@
-//! How an empty node with the settings of a member comes back, for example a pod that has lost its
-//! volume.
+//! Readmits an empty node that has a member's settings, such as a pod that lost its volume.
 //!
-//! Its old id can never be used again, so it must join under a new one. The cluster secret alone
-//! does not make the node a member. So an operator admits it with one command,
-//! `curfew cluster admit`. That command creates an invitation whose secret follows from the cluster
-//! secret and from `node.id` in the settings. The empty node knows both. It asks for admission with
-//! that invitation until it exists.
+//! Node IDs are never reused, so the node must join under a new ID. Because the cluster secret
+//! alone does not grant membership, an operator admits the node with `curfew cluster admit`. That
+//! command creates an invitation whose secret is derived from the cluster secret and the configured
+//! `node.id`. The empty node knows both, and keeps requesting admission with that invitation until
+//! it exists.
 
 use crate::raft::cluster::membership_error::{Changed, MembershipError};
 use crate::raft::cluster::writes::Writes;

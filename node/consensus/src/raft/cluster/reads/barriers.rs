@@ -1,5 +1,5 @@
-//! The reads that wait for a read-index round. Rounds overlap, so a read need not wait for the end of
-//! one that began before it. This type does no I/O.
+//! Tracks the reads that are waiting for a read-index round. Rounds overlap, so a read does not
+//! have to wait for an earlier round to finish. Performs no I/O.
 
 use crate::raft::cluster::gather::{Pickup, Pickups};
 use curfew_model::domain::LogIndex;

@@ -1,9 +1,9 @@
 //! Read barriers and freshness. One loop of read-index rounds serves both; the rounds may overlap.
 //!
-//! In each round this node asks the leader for its read index, at a time `t0` of its own clock.
-//! When this node has applied that index, every strict read that has waited since before `t0` may
-//! read the state, and the node is fresh as of `t0`. Freshness counts from the request, never from
-//! the response (G2, G3).
+//! In each round, this node asks the leader for its read index at time `t0` on its own clock. Once
+//! this node has applied that index, every strict read that arrived before `t0` can proceed, and
+//! the node is fresh as of `t0`. Freshness is measured from the request, never from the response
+//! (G2, G3).
 
 mod barriers;
 pub(crate) mod pair_read;
@@ -183,7 +183,8 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
     // When reads may begin the next round, and the round that gave the lease.
     let (mut next_due, mut leased) = (after_ms(0), None);
-    // The readers of the last round, if no other one runs. The next may begin as soon as they all go on.
+    // The readers of the last round, if no other round is running. The next round can begin as soon
+    // as they have all resumed.
     let mut readers: Option<Pickups> = None;
     let run = async |round: u64| {
         let question = Question::new(reads.local.clock.reading(), reads.max_staleness_ms());
@@ -232,13 +233,13 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     }
 }
 
-// The lease: how long a node may answer reads from its own state (G2, G3). It does no I/O; readings
-// of the node's clock are arguments.
+// A lease limits how long a node may serve reads from its own state (G2, G3). The types below
+// perform no I/O and take clock readings as arguments.
 //
-// A lease counts from the moment at which the node sent its read-index request, not from the
-// response. The types enforce this: a [`Lease`] comes only from a [`Question`] that was made at
-// that moment, and only after the node has applied the index in the response. The simulation
-// `cluster-tests/lease` runs the same code in a loop of its own.
+// A lease starts when the node sends its read-index request, not when the response arrives. The
+// types enforce this: a [`Lease`] can only be created from a [`Question`] made at that time, and
+// only after the node has applied the index in the response. The `cluster-tests/lease` simulation
+// runs the same code in its own loop.
 
 /// How old the knowledge of this node is, and whether it is fresh enough for a `local` read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

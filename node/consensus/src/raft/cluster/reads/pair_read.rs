@@ -1,9 +1,10 @@
 //! A read index without a round of heartbeats (G2, G3).
 //!
-//! Among three voters, a follower and the leader are a majority. If neither has seen a later vote since
-//! the read began, no later leader has acknowledged a write before that. The follower therefore reads
-//! its vote after the read began, and sends it with its request. `verifier/docs/freshness.md` has the
-//! proof, and `cluster-tests/lease` runs this function in a model of Raft.
+//! With three voters, a follower and the leader form a majority. If neither has seen a later vote
+//! since the read began, no later leader can have acknowledged a write before the read. The
+//! follower therefore reads its vote after the read begins and sends it with its request.
+//! `verifier/docs/freshness.md` contains the proof, and `cluster-tests/lease` runs this function in
+//! a model of Raft.
 
 use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::BTreeSet;

@@ -1,10 +1,9 @@
-//! The rounds in which this node gets the leader's read index, and the leader's response to them.
-//! Before a node trusts a new leader, and then once a second, it also compares its state with the
-//! leader's.
+//! Read-index rounds, on both the requesting node and the leader. A node also compares its state
+//! with the leader's before it trusts a new leader, and once per second after that.
 //!
-//! Where a follower and the leader are a majority, they prove the index alone (`pair_read.rs`).
-//! Otherwise openraft is asked, only with the policy `ReadIndex`. Its lease reads are not safe after
-//! a restart.
+//! If a follower and the leader form a majority, they establish the index between them
+//! (`pair_read.rs`). Otherwise, the leader asks openraft, always with the `ReadIndex` policy,
+//! because openraft's lease reads are not safe after a restart.
 
 use crate::machine;
 use crate::raft::cluster::monitor::OFFSET_AGE_MAX_MS;
@@ -204,8 +203,8 @@ impl ReadIndexRounds {
         self.local.time.is_settled().then_some(index)
     }
 
-    /// Compares the leader's wall clock with the clocks that the members have reported. A node that
-    /// is the only member asks its kernel whether the clock is synchronised.
+    /// Compares the leader's wall clock with the clocks that the members have reported. In a
+    /// single-node cluster, it asks the kernel whether the clock is synchronized instead.
     fn compare_clocks(&self) -> LeaderTime {
         if self.local.members().len() <= 1 {
             self.local.time.alone();
@@ -265,9 +264,9 @@ impl ReadIndexRounds {
         Some(read.index)
     }
 
-    /// Records on the disk that this node is up to date, before it serves anything. If disks are
-    /// later put back from copies, this record shows the members whether a cluster has used such a
-    /// disk since.
+    /// Records on disk that this node is up to date, before it serves anything. If disks are later
+    /// restored from copies, this record tells the members whether a cluster has used such a disk
+    /// since.
     async fn note_served(&self) {
         if !self.local.disks.has_served() {
             let local = self.local.clone();
@@ -307,8 +306,8 @@ impl ReadIndexRounds {
         })
     }
 
-    /// Whether the state of this node is the one that the leader has after the same entry. If disks
-    /// were put back from copies, openraft may see no difference, because it only compares terms
+    /// Whether this node's state matches the leader's state after the same entry. If disks were
+    /// restored from copies, openraft may not notice a difference, because it compares only terms
     /// and indexes.
     async fn agrees_with(&self, leader: NodeId) -> bool {
         let (now, term) = (

@@ -1,5 +1,4 @@
-//! How many more machines may fail before the cluster stops, and a log line when that number
-//! changes.
+//! Computes how many more node failures the cluster can tolerate, and logs changes to that number.
 
 use crate::raft::cluster::monitor::{MemberMonitor, is_reachable};
 use crate::raft::peers::local::Local;
@@ -9,8 +8,8 @@ use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::tolerance";
 
-/// A change is logged when it has lasted this long, milliseconds. A new leader hears its members
-/// only after a moment.
+/// How long a change must last before it is logged, in milliseconds. A new leader needs a short
+/// time to hear from its members.
 const LASTING_MS: u64 = 2_000;
 
 /// How many of the voters that answer may fail until no majority is left. `groups` has two sets of

@@ -1,5 +1,5 @@
-//! The periodic tasks of a node for its cluster: the first command, snapshots and purges, changes
-//! of the membership, and a transfer of the leadership when the node is not fit to lead.
+//! A node's periodic cluster maintenance: the first command, snapshots and purges, membership
+//! changes, and a leadership transfer if the node is not fit to lead.
 
 mod purge;
 
@@ -211,8 +211,9 @@ async fn record_time(core: &ClusterCore) {
     }
 }
 
-/// Asks openraft for snapshots. Its own policy counts only entries, and would write a large state
-/// again and again. After a theft, the snapshot must not have the stolen keys any more.
+/// Triggers snapshots. openraft's own policy counts only entries, and would rewrite a large state
+/// too often. A snapshot is also due after a compromise, because the previous one still contains
+/// the stolen keys.
 async fn snapshot_when_due(local: &Local, last_snapshot: &mut Option<u64>) {
     let Some(raft) = local.raft() else { return };
     let (applied, snapshot) = {

@@ -1,8 +1,8 @@
 //! Decides which log entries are purged after a snapshot: all but those that a member still needs.
 //!
-//! openraft itself would purge after each snapshot, whatever the members have. Under load, a member
-//! that installs a snapshot would then find the next entries purged, need another snapshot, and
-//! never catch up. So openraft's own policy is off.
+//! By default, openraft purges after each snapshot regardless of what the members have. Under load,
+//! a member that installs a snapshot would then find the next entries purged, need another
+//! snapshot, and never catch up. openraft's purge policy is therefore disabled.
 
 use crate::raft::cluster::monitor::MemberMonitor;
 use crate::raft::peers::known_peers::AWAY_MS;
@@ -18,9 +18,9 @@ const KEPT_FOR_MEMBERS_BYTES_MAX: u64 = 8 << 30;
 /// How many bytes of the entries that the settings keep below a snapshot stay at most: 256 MiB.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 
-/// Purges the entries that the last snapshot contains and no member needs. After a theft, it also
-/// purges entries that the settings would keep, and deletes older snapshots: they have the stolen
-/// keys. On a disk with little free space, the settings keep no entries either.
+/// Purges the entries that the last snapshot covers and no member needs. After a compromise, it
+/// also purges entries that the settings would retain and deletes older snapshots, because they
+/// contain the stolen keys. The retention settings are also ignored when disk space is low.
 pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     let Some(raft) = local.raft() else { return };
     let (snapshot, purged) = {
@@ -56,8 +56,8 @@ pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     }
 }
 
-/// The index from which on the state has no keys and secrets that were stolen; `None` if there was
-/// no theft.
+/// The first index at which the state contains no stolen keys or secrets, or `None` if there has
+/// been no compromise.
 pub(crate) fn clean_from(local: &Local) -> Option<LogIndex> {
     local
         .view

@@ -1,5 +1,5 @@
-//! Closes the gaps in the write lease of an idle far leader (`write_lease.rs`), with entries that change nothing.
-//! Unlike heartbeats, appends do not wait for each other.
+//! Proposes no-op entries to close the gaps in the write lease of an idle leader with distant
+//! followers (`write_lease.rs`). Unlike heartbeats, appends are pipelined.
 
 use super::Writes;
 use super::write_lease::lease_ms;

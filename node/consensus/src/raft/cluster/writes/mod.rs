@@ -1,5 +1,6 @@
-//! Proposes writes: to openraft if this node leads, else to the leader. Repeats the attempt under
-//! the same ticket until the result is certain or the time is up (G7).
+//! The write path. A write is proposed to openraft if this node is the leader, and forwarded to the
+//! leader otherwise. It is retried under the same write sequence ID until its outcome is known or
+//! its deadline passes (G7).
 
 pub(crate) mod lease_renewal;
 mod write_lease;
@@ -27,16 +28,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
 
-/// The longest encoded request, bytes. A message between nodes must have room for it.
+/// The maximum size of an encoded request, in bytes. It must fit in a peer message.
 const WRITE_BYTES_MAX: usize = 8 << 20;
-/// How long a write waits for a leader before it fails as certainly not done, milliseconds.
+/// How long a write waits for a leader before it fails as definitely not applied, in milliseconds.
 const LEADER_PATIENCE_MS: u64 = 3_000;
-/// How long to wait before the next attempt, unless the leader changes earlier, milliseconds.
+/// The delay before a retry, in milliseconds. A leader change triggers the retry earlier.
 const RETRY_MS: u64 = 20;
-/// How long a committed write waits until this node has applied it, milliseconds.
+/// How long a committed write waits for this node to apply it, in milliseconds.
 const VISIBLE_WAIT_MS: u64 = 2_000;
 
-/// Writes to the replicated state.
+/// Proposes writes to the replicated state.
 pub(crate) struct Writes {
     local: Arc<Local>,
     hub: Hub,
@@ -45,7 +46,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    /// Also starts the tasks that empty the queues.
+    /// Creates the write path and starts the tasks that drain its queues.
     pub(crate) fn start(
         local: Arc<Local>,
         calls: Arc<Calls>,
@@ -80,7 +81,8 @@ impl Writes {
         idempotency: Option<Idempotency>,
     ) -> Result<Done, ProposeError> {
         let age_ms = || self.local.clock.boot().ms_since(limits.since);
-        // The time first: a stall between the two readings then makes the write older.
+        // Read cluster time before the age, so that a stall between the two readings makes the
+        // write look older, not newer.
         let drawn_at = || Moment(self.local.time.now().0.saturating_sub(age_ms()));
         let Some(begin_ms) = limits.begin_ms.checked_sub(age_ms()) else {
             return Err(NotDone::TooOld.into());
@@ -118,7 +120,8 @@ impl Writes {
                     ended.ending
             {
                 let Some(first) = self.first_outcome(open, index, deadline).await? else {
-                    // No attempt was decided, and none can be. So the write begins again.
+                    // No attempt took effect, and none can anymore, so restart the write under a
+                    // new sequence ID.
                     (body, perhaps_done) = (self.with_new_ticket(&mut request, Some(open)), false);
                     continue;
                 };
@@ -132,9 +135,10 @@ impl Writes {
             };
             spans::attempt_ended(span.as_ref(), result, index);
             match ended.ending {
-                // The command was too old because this node's cluster time was behind the leader's.
-                // The refusal is itself an entry, and applying it corrects the time. The write keeps its
-                // age, because a newer one may have overtaken it.
+                // The command was rejected as too old because this node's cluster time lagged
+                // behind the leader's. The rejection is itself a log entry, and applying it
+                // corrects the time. The write keeps its original age, because a newer write may
+                // have overtaken it.
                 ProposalResult::Done((index, Outcome::Refused(Refusal::CommandTooOld(()))))
                     if !redrawn && !perhaps_done && !patience.has_passed() =>
                 {
@@ -149,7 +153,8 @@ impl Writes {
                     body = self.with_new_ticket(&mut request, open.as_mut());
                     continue;
                 }
-                // Without a ticket, an earlier attempt may have had an effect, or may still have one.
+                // Without a write sequence ID, an earlier attempt may have taken effect or may
+                // still do so.
                 ProposalResult::Done((_, Outcome::Refused(_) | Outcome::Count(0)))
                     if perhaps_done && open.is_none() =>
                 {
@@ -158,8 +163,8 @@ impl Writes {
                 ProposalResult::Done((index, outcome)) => {
                     let known = self.local.clock.boot();
                     let lease_bound_ms = self.hub.lease_bound_ms(known).max(ended.lease_bound_ms);
-                    // A revocation may have to be confirmed next. So wait only for a part of the
-                    // lease: even a node that is behind must ask the others before the last lease
+                    // The caller may confirm a revocation next, so wait for only a fraction of the
+                    // lease. Even a lagging node must query the others before the last lease
                     // expires.
                     let at_most = if revokes(&request.command) {
                         lease_bound_ms / 4
@@ -189,7 +194,8 @@ impl Writes {
                 ProposalResult::NotDone(NOT_DONE_UNREADABLE) if !perhaps_done => {
                     return Err(NotDone::MixedReleases.into());
                 }
-                // A new leader hears the other members within moments, unless they are down.
+                // A new leader hears from the other members almost immediately unless they are
+                // down.
                 ProposalResult::NotDone(NOT_DONE_UNHEARD)
                     if !perhaps_done && patience.has_passed() =>
                 {
@@ -212,13 +218,13 @@ impl Writes {
         }
     }
 
-    /// Returns `None` as long as a member cannot read tickets.
+    /// Allocates a write sequence ID. Returns `None` until every member supports them.
     fn open_write(&self) -> Option<OpenWrite<'_>> {
         let has_tickets = self.local.view.read().has_level(codec::TICKETS_LEVEL);
         has_tickets.then(|| self.local.open_writes.open())
     }
 
-    /// Encodes the request as a new write.
+    /// Encodes the request as a new write, with a new sequence ID if they are in use.
     fn with_new_ticket<'a>(
         &'a self,
         request: &mut Request,
@@ -231,8 +237,8 @@ impl Writes {
         codec::encode(request).into()
     }
 
-    /// The outcome of a write whose ticket the entry at `closed_at` has found closed. `None` if no entry
-    /// has decided the write.
+    /// Returns the original outcome of a write after the entry at `closed_at` found its sequence ID
+    /// already closed, or `None` if no entry decided the write.
     async fn first_outcome(
         &self,
         write: &OpenWrite<'_>,
@@ -258,8 +264,7 @@ impl Writes {
         }
     }
 
-    /// Commits an entry, so that the leader's time reaches all nodes. The command in the entry
-    /// deletes nothing.
+    /// Commits a no-op entry to propagate the leader's time to all nodes.
     pub(crate) async fn carry_time(&self) -> Result<(), ProposeError> {
         self.propose(
             dice::command_id(),
@@ -273,8 +278,8 @@ impl Writes {
         let queue = match self.local.leader() {
             None => return ProposalResult::NotDone(NOT_DONE_NO_LEADER).into(),
             Some(leader) if leader == self.local.node_id() => &self.queues.here,
-            // If a leader of an earlier release cannot read one command, it refuses the whole
-            // batch.
+            // A leader running an earlier release rejects the whole batch if it cannot decode one
+            // of the commands.
             Some(leader)
                 if needed_protocol > OLDEST_PROTOCOL
                     && self
@@ -295,7 +300,7 @@ impl Writes {
         ending.await
     }
 
-    /// Waits until the known leader has changed, but at most `at_most`.
+    /// Waits for a leader change, or until `at_most` has elapsed.
     async fn leader_change(&self, at_most: Duration) {
         let Some(raft) = self.local.raft() else {
             return sleep(at_most).await;
@@ -312,11 +317,11 @@ impl Writes {
         let _ = timeout(at_most, changed).await;
     }
 
-    /// Proposes requests that another node has forwarded. `protocol` is the newest peer protocol of
-    /// the other node.
+    /// Proposes requests forwarded by another node. `protocol` is the newest peer protocol version
+    /// that the sender supports.
     pub(crate) async fn propose_forwarded(&self, requests: Vec<Bytes>, protocol: u32) -> Answered {
-        // A request that this release cannot read could not be applied either, not even after a
-        // restart.
+        // A request that this release cannot decode could never be applied, even after a restart,
+        // so it must not enter the log.
         if protocol > PROTOCOL
             && requests
                 .iter()
@@ -335,8 +340,8 @@ impl Writes {
         })
     }
 
-    /// Returns the results in the same order. A result is unknown if it takes longer than the other
-    /// node waits.
+    /// Proposes the requests locally and returns their results in the same order. A result is
+    /// reported as unknown if it takes longer than the forwarding node waits.
     async fn propose_here(&self, requests: Vec<Bytes>) -> Vec<ProposalResult> {
         let waiting: Vec<_> = requests
             .into_iter()

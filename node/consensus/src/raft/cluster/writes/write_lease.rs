@@ -1,7 +1,8 @@
-//! Lets a far leader wait until openraft takes writes again.
+//! Lets a leader with distant followers wait until openraft accepts writes again.
 //!
-//! openraft takes writes for one lease after it has sent a message that a majority answered. It sends a
-//! voter one heartbeat at a time, so above a round trip of about 200 ms the lease ends between two responses.
+//! openraft accepts writes for one lease period after sending a message that a majority
+//! acknowledged. It sends each voter one heartbeat at a time, so with a round-trip time above about
+//! 200 ms, the lease expires between responses.
 
 use crate::raft::engine::Raft;
 use crate::raft::peers::local::Local;
@@ -18,9 +19,10 @@ pub(super) fn lease_ms(raft: &Raft) -> u64 {
     raft.config().election_timeout_max.saturating_sub(MARGIN_MS)
 }
 
-/// Waits at most as long as the responses to two heartbeats need. Within one LAN, that is no time.
+/// Waits for at most two heartbeat round trips, which is negligible on a LAN.
 ///
-/// A forwarded write that is refused instead would come back after a round trip, just in time for the next gap.
+/// If a forwarded write were rejected instead, its retry would arrive one round trip later, just in
+/// time for the next gap.
 pub(super) async fn wait_for_write_lease(local: &Local, raft: &Raft) {
     let (lease, metrics) = (Duration::from_millis(lease_ms(raft)), raft.metrics());
     let has_ended = || {

@@ -1,4 +1,4 @@
-//! The writes that wait to be proposed or forwarded. Each queue has a task that empties it in
+//! Queues of writes waiting to be proposed or forwarded. Each queue has a task that drains it in
 //! batches.
 
 use super::write_lease::wait_for_write_lease;
@@ -25,7 +25,8 @@ const LOG_TARGET: &str = "curfew_consensus::raft::cluster::write_queues";
 
 /// How long the leader may take for a batch of forwarded writes, milliseconds.
 pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
-/// How many writes may wait to be proposed or forwarded. Further ones are refused.
+/// The maximum number of writes waiting to be proposed or forwarded. Additional writes are
+/// rejected.
 const WRITES_WAITING_MAX: usize = 8_192;
 /// How much the writes of a queue may have together until they have their results, in KiB. Further
 /// ones are refused.
@@ -128,7 +129,7 @@ impl WriteQueue {
         }))
     }
 
-    /// Lets the waiting writes go on without gathering further ones.
+    /// Sends the queued writes immediately instead of waiting for a larger batch.
     pub(crate) fn hurry(&self) {
         self.hurry.notify_one();
     }

@@ -1,4 +1,4 @@
-//! The text form of an invitation, which an operator carries to a new machine.
+//! The string encoding of an invitation, which an operator copies to a new machine.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The first characters of every invitation code, so that people and secret scanners recognise it.
+/// The prefix of every invitation code, so that people and secret scanners can recognize it.
 pub const PREFIX: &str = "cfi_";
 /// Bytes of the checksum at the end. It distinguishes a damaged invitation from one that the
 /// cluster does not know.
@@ -71,7 +71,7 @@ impl fmt::Debug for InvitationCode {
     }
 }
 
-/// Why a text is not a valid invitation.
+/// The reason a string is not a valid invitation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidInvitation {
     /// The text is not an invitation.

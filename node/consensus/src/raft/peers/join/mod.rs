@@ -1,8 +1,8 @@
-//! How a new node and a member talk about an invitation, on the peer port and over TLS.
+//! The protocol by which a new node redeems an invitation with a member, over TLS on the peer port.
 //!
-//! First the member proves that it knows the hash of the invitation's secret. Then the new node
-//! sends the secret. The proof covers the TLS connection, so a relay between the two learns
-//! nothing. The new node receives its id, the cluster secrets, and the settings that it inherits.
+//! The member first proves that it knows the hash of the invitation's secret, and the new node then
+//! sends the secret. The proof is bound to the TLS connection, so a relay between the two learns
+//! nothing. The new node receives its ID, the cluster secrets, and the settings that it inherits.
 
 pub(crate) mod invitation_code;
 
@@ -92,7 +92,7 @@ pub struct Admitted {
     pub secrets: Vec<Vec<u8>>,
     /// The peer addresses of the other members.
     pub members: Vec<String>,
-    /// The settings of the member that has admitted it. They are a message of their own.
+    /// The settings inherited from the admitting member. They are sent in a separate message.
     #[serde(skip)]
     pub inherited: Inherited,
 }
