@@ -145,7 +145,7 @@ impl LeaseSimulation {
     /// Tells the caller that the revocation is done, with the bound that the leader knows. The
     /// leader must first have applied the entry and sent it to its streams.
     pub(crate) fn reply(&mut self, it: usize, index: LogIndex, asked_by: usize, process: u32) {
-        if self.nodes[it].told < index {
+        if self.nodes[it].reported < index {
             return self.plan_node(
                 300,
                 it,
@@ -264,11 +264,11 @@ impl LeaseSimulation {
         if self.nodes[it].confirms.confirming >= index {
             return;
         }
-        let told = self.nodes[it].told;
-        self.nodes[it].confirms.confirming = told;
+        let reported = self.nodes[it].reported;
+        self.nodes[it].confirms.confirming = reported;
         for at in 0..self.nodes[it].streams.len() {
             let stream = self.nodes[it].streams[at];
-            self.send(stream, NodeMessage::Confirm(told));
+            self.send(stream, NodeMessage::Confirm(reported));
         }
     }
 

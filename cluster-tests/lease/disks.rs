@@ -11,7 +11,7 @@
 //!   that the other nodes were up to date, because a node that was down cannot know what a restored
 //!   disk has lost.
 
-use crate::dice::Dice;
+use crate::random::Rng;
 use curfew_model::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, NodeId, Starts};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ struct DiskNode {
 }
 
 struct DiskSimulation {
-    dice: Dice,
+    random: Rng,
     mistake: Option<DiskMistake>,
     nodes: Vec<DiskNode>,
     leader: Option<usize>,
@@ -68,11 +68,11 @@ fn id(node: usize) -> NodeId {
 
 impl DiskSimulation {
     fn new(seed: u64, mistake: Option<DiskMistake>) -> Self {
-        let mut dice = Dice::new(seed);
-        let size = dice.pick(&[3, 3, 5]);
+        let mut random = Rng::new(seed);
+        let size = random.pick(&[3, 3, 5]);
         let nodes: Vec<DiskNode> = (0..size).map(|_| DiskNode::default()).collect();
         let mut world = Self {
-            dice,
+            random,
             mistake,
             leader: None,
             copies: vec![Vec::new(); size],
@@ -135,7 +135,7 @@ impl DiskSimulation {
             self.nodes[at].memory.as_mut().is_some_and(|memory| {
                 memory.hear(id(peer), theirs, mine, own);
                 matches!(
-                    memory.judge(id(peer), id(at), &voters, &BTreeSet::new()),
+                    memory.evaluate(id(peer), id(at), &voters, &BTreeSet::new()),
                     DiskVerdict::Sound | DiskVerdict::RestoredTogether
                 )
             })
@@ -231,16 +231,16 @@ impl DiskSimulation {
             .map(|at| (id(*at), log as u64))
             .collect();
         let own = self.disk_facts(leader).starts;
-        let told = self.nodes[leader]
+        let reported = self.nodes[leader]
             .memory
             .as_mut()
             .map_or_else(BTreeMap::new, |memory| {
                 memory.tell(id(leader), own, &acknowledged)
             });
         for follower in followers {
-            self.follow(leader, follower, &told);
+            self.follow(leader, follower, &reported);
         }
-        self.nodes[leader].disk.known = told;
+        self.nodes[leader].disk.known = reported;
     }
 
     /// Gives the follower's disk the leader's log, as openraft does it.
@@ -262,7 +262,7 @@ impl DiskSimulation {
 
     /// The follower applies what is committed, and compares its state with the leader's before it
     /// becomes ready.
-    fn follow(&mut self, leader: usize, follower: usize, told: &BTreeMap<NodeId, KnownDisk>) {
+    fn follow(&mut self, leader: usize, follower: usize, reported: &BTreeMap<NodeId, KnownDisk>) {
         let (applied, state) = (
             self.nodes[leader].disk.committed,
             self.nodes[leader].disk.log.clone(),
@@ -276,16 +276,16 @@ impl DiskSimulation {
             return;
         }
         disk.committed = disk.committed.max(applied);
-        disk.known.clone_from(told);
+        disk.known.clone_from(reported);
         if let Some(memory) = &mut self.nodes[follower].memory {
-            memory.learn(told.clone());
+            memory.learn(reported.clone());
         }
         self.serve(follower);
     }
 
     fn step(&mut self) {
-        let at = self.dice.below(self.nodes.len());
-        match self.dice.below(10) {
+        let at = self.random.below(self.nodes.len());
+        match self.random.below(10) {
             0 if self.nodes[at].memory.is_some() => self.stop(at),
             0..=2 if self.nodes[at].memory.is_none() => self.start(at),
             3 => self.copies[at].push(self.nodes[at].disk.clone()),
@@ -296,11 +296,11 @@ impl DiskSimulation {
 
     /// Stops the nodes whose disks are put back, or all of them. Returns how many disks went back.
     fn put_back(&mut self) -> usize {
-        let all = self.dice.chance(70);
+        let all = self.random.chance(70);
         let mut back = 0;
         for at in 0..self.nodes.len() {
-            let copy = (!self.copies[at].is_empty() && self.dice.chance(60))
-                .then(|| self.dice.below(self.copies[at].len()));
+            let copy = (!self.copies[at].is_empty() && self.random.chance(60))
+                .then(|| self.random.below(self.copies[at].len()));
             if all || copy.is_some() {
                 self.stop(at);
             }

@@ -2,7 +2,7 @@
 //! must be known everywhere.
 
 use crate::machine::TrueTime;
-use curfew_model::domain::{LogIndex, Moment, NodeId, Policy, PolicyInForce};
+use curfew_model::domain::{LogIndex, NodeId, Policy, PolicyInForce, Timestamp};
 use std::collections::BTreeSet;
 
 /// One committed entry.
@@ -182,6 +182,6 @@ impl History {
     }
 }
 
-pub(crate) fn moment(now: TrueTime) -> Moment {
-    Moment(now / 1000)
+pub(crate) fn moment(now: TrueTime) -> Timestamp {
+    Timestamp(now / 1000)
 }

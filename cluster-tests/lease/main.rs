@@ -20,7 +20,6 @@
 //! schedule.
 
 mod confirm;
-mod dice;
 mod disks;
 mod history;
 mod machine;
@@ -28,6 +27,7 @@ mod mistakes;
 mod node;
 mod pair;
 mod queue;
+mod random;
 #[path = "../../verifier/tests/support/signer.rs"]
 mod signer;
 mod stream;
@@ -62,10 +62,10 @@ fn seeds(count: u64) -> Range<u64> {
     first..first + count
 }
 
-fn story(seed: u64, nature: Nature) -> String {
+fn scenario(seed: u64, nature: Nature) -> String {
     let mut world = LeaseSimulation::new(seed, nature, true);
     world.run();
-    world.told.unwrap_or_default().join("\n")
+    world.reported.unwrap_or_default().join("\n")
 }
 
 fn run(seed: u64, nature: Nature) -> (RunCounts, Option<String>) {
@@ -81,7 +81,7 @@ fn no_schedule_breaks_the_bound() {
         faults: true,
     };
     if let Some(seed) = number("CURFEW_LEASE_SEED") {
-        println!("{}", story(seed, nature));
+        println!("{}", scenario(seed, nature));
         assert_eq!(run(seed, nature).1, None);
         return;
     }
@@ -97,7 +97,7 @@ fn no_schedule_breaks_the_bound() {
             }
             let (counts, violation) = run(seed, nature);
             if let Some(violation) = violation {
-                panic!("seed {seed}: {violation}\n{}", story(seed, nature));
+                panic!("seed {seed}: {violation}\n{}", scenario(seed, nature));
             }
             sum.add(&counts);
         }
@@ -163,13 +163,13 @@ fn is_found(mistake: Mistake) {
     let found = (0..FOUND_WITHIN).find(|seed| run(*seed, nature).1.is_some());
     let seed = found
         .unwrap_or_else(|| panic!("{mistake:?} was not found within {FOUND_WITHIN} schedules"));
-    let story = story(seed, nature);
+    let scenario = scenario(seed, nature);
     println!(
         "{mistake:?}: seed {seed}: {}",
-        story.lines().last().unwrap_or_default()
+        scenario.lines().last().unwrap_or_default()
     );
     assert!(
-        story.contains("accepts what entry"),
+        scenario.contains("accepts what entry"),
         "seed {seed} tells another story"
     );
 }

@@ -9,9 +9,9 @@ use crate::mistakes::Mistake;
 use crate::stream::{AckAnswer, ListAnswer, NodeMessage};
 use crate::verifier::VerifierEvent;
 use crate::world::{ClientProposal, LeaseSimulation, PlannedEvent, say};
-use curfew_consensus::feed::{HeartbeatFacts, Pulse};
+use curfew_consensus::feed::{FreshnessFields, HeartbeatFacts};
 use curfew_consensus::raft::{Lease, Question};
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::clock::{BootTime, Clock, ClockReading, ManualClock};
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub(crate) enum NodeEvent {
     /// A heartbeat has two steps: the node reads its clock, then it determines the rest and sends
     /// the message.
     Beat,
-    Pulse(ClockReading),
+    FreshnessFields(ClockReading),
     /// A local read has two steps: the node checks its lease, then it looks up the session.
     Read,
     Look {
@@ -114,7 +114,7 @@ pub(crate) struct SimulatedNode {
     pub(crate) delivered: LogIndex,
     /// The last entry that reads can see.
     pub(crate) shown: LogIndex,
-    pub(crate) told: LogIndex,
+    pub(crate) reported: LogIndex,
     pub(crate) counted: LogIndex,
     applying: bool,
     round: u32,
@@ -130,7 +130,7 @@ pub(crate) struct SimulatedNode {
 impl SimulatedNode {
     pub(crate) fn new() -> Self {
         let (clock, hands) = Clock::manual();
-        let facts = HeartbeatFacts::unknown(clock.reading(), 0, Moment(0));
+        let facts = HeartbeatFacts::unknown(clock.reading(), 0, Timestamp(0));
         Self {
             process: 0,
             boot: "".into(),
@@ -139,7 +139,7 @@ impl SimulatedNode {
             cut_until: 0,
             delivered: 1,
             shown: 1,
-            told: 1,
+            reported: 1,
             counted: 1,
             applying: false,
             round: 0,
@@ -156,21 +156,21 @@ impl SimulatedNode {
 impl LeaseSimulation {
     pub(crate) fn start_node(&mut self, it: usize) {
         let (after_round, after_beat) = (
-            self.dice.between(0, self.timing.refresh),
-            self.dice.between(0, self.timing.heartbeat),
+            self.random.between(0, self.timing.refresh),
+            self.random.between(0, self.timing.heartbeat),
         );
         let node = &mut self.nodes[it];
         node.process += 1;
         node.boot = format!("{it}.{}", node.process).into();
         let (clock, hands) = Clock::manual();
         (node.clock, node.hands) = (clock, hands);
-        (node.told, node.counted, node.applying) = (node.shown, node.shown, false);
+        (node.reported, node.counted, node.applying) = (node.shown, node.shown, false);
         (node.question, node.answer, node.lease) = (None, None, None);
         let (reading, bound_ms) = (
             self.node_reading(it),
             self.history.policy_ms(self.nodes[it].shown),
         );
-        self.nodes[it].facts = HeartbeatFacts::unknown(reading, bound_ms, Moment(0));
+        self.nodes[it].facts = HeartbeatFacts::unknown(reading, bound_ms, Timestamp(0));
         self.start_confirms(it, reading);
         self.plan_node(after_round, it, NodeEvent::Round);
         self.plan_node(after_beat, it, NodeEvent::Beat);
@@ -189,7 +189,7 @@ impl LeaseSimulation {
         for stream in std::mem::take(&mut self.nodes[it].streams) {
             self.streams[stream].served = false;
         }
-        self.nodes[it].shown -= self.dice.between(0, self.nodes[it].shown.min(3));
+        self.nodes[it].shown -= self.random.between(0, self.nodes[it].shown.min(3));
         self.start_node(it);
     }
 
@@ -233,7 +233,7 @@ impl LeaseSimulation {
             NodeEvent::Tell(index) => self.tell(it, index),
             NodeEvent::Count(index) => self.count(it, index),
             NodeEvent::Beat => self.beat(it),
-            NodeEvent::Pulse(reading) => self.pulse(it, reading),
+            NodeEvent::FreshnessFields(reading) => self.freshness_fields(it, reading),
             NodeEvent::Read => self.read(it),
             NodeEvent::Look { began, seen } => self.look(it, began, seen),
             NodeEvent::Reply {
@@ -269,9 +269,9 @@ impl LeaseSimulation {
         let receivers = self.members.clone();
         let index = match change {
             ClientProposal::Revocation => {
-                let (index, after) = (self.history.revoke(self.now), self.dice.between(0, 2_000));
-                let asked_by = self.dice.below(self.nodes.len());
-                if self.dice.chance(50) && self.members[asked_by] {
+                let (index, after) = (self.history.revoke(self.now), self.random.between(0, 2_000));
+                let asked_by = self.random.below(self.nodes.len());
+                if self.random.chance(50) && self.members[asked_by] {
                     let process = self.nodes[asked_by].process;
                     self.plan_node(
                         after,
@@ -353,7 +353,7 @@ impl LeaseSimulation {
             );
             // Sometimes commit a revocation just after the leader has determined the read index for
             // this round.
-            if self.nature.faults && self.dice.chance(2) {
+            if self.nature.faults && self.random.chance(2) {
                 self.plan_node(1, it, NodeEvent::Commit(ClientProposal::Revocation));
             }
         }
@@ -439,7 +439,7 @@ impl LeaseSimulation {
     }
 
     fn tell(&mut self, it: usize, index: LogIndex) {
-        self.nodes[it].told = index;
+        self.nodes[it].reported = index;
         self.note_bound(it);
         say!(self, "node {it} has told up to {index}");
         for at in 0..self.nodes[it].streams.len() {
@@ -461,12 +461,12 @@ impl LeaseSimulation {
     fn beat(&mut self, it: usize) {
         self.plan_node(self.timing.heartbeat, it, NodeEvent::Beat);
         let (reading, after) = (self.node_reading(it), self.a_step());
-        self.plan_node(after, it, NodeEvent::Pulse(reading));
+        self.plan_node(after, it, NodeEvent::FreshnessFields(reading));
     }
 
-    fn pulse(&mut self, it: usize, reading: ClockReading) {
+    fn freshness_fields(&mut self, it: usize, reading: ClockReading) {
         let bound_ms = self.history.policy_ms(self.nodes[it].shown);
-        let freshness = Lease::judge(self.nodes[it].lease.as_ref(), reading, bound_ms);
+        let freshness = Lease::evaluate(self.nodes[it].lease.as_ref(), reading, bound_ms);
         let reading = if self.nature.mistake == Some(Mistake::HeartbeatReadsLate) {
             self.node_reading(it)
         } else {
@@ -483,18 +483,18 @@ impl LeaseSimulation {
             fresh,
             staleness_ms,
             max_staleness_ms,
-            now: Moment(0),
+            now: Timestamp(0),
         };
         node.facts = facts;
-        let pulse = facts.heartbeat(node.told, &node.boot);
+        let freshness_fields = facts.heartbeat(node.reported, &node.boot);
         for at in 0..self.nodes[it].streams.len() {
             let stream = self.nodes[it].streams[at];
-            self.send(stream, NodeMessage::Heartbeat(pulse.clone()));
+            self.send(stream, NodeMessage::Heartbeat(freshness_fields.clone()));
         }
     }
 
     /// Returns the heartbeat fields for the current time.
-    fn pulse_now(&mut self, it: usize, index: LogIndex) -> Pulse {
+    fn current_freshness(&mut self, it: usize, index: LogIndex) -> FreshnessFields {
         let reading = self.node_reading(it);
         let node = &self.nodes[it];
         node.facts.at(reading, index, &node.boot)
@@ -514,7 +514,7 @@ impl LeaseSimulation {
             self.node_reading(it),
             self.history.policy_ms(self.nodes[it].shown),
         );
-        Lease::judge(self.nodes[it].lease.as_ref(), reading, bound_ms).fresh
+        Lease::evaluate(self.nodes[it].lease.as_ref(), reading, bound_ms).fresh
     }
 
     fn look(&mut self, it: usize, began: TrueTime, seen: LogIndex) {
@@ -538,8 +538,8 @@ impl LeaseSimulation {
     }
 
     fn list(&mut self, it: usize, verifier: usize, process: u32, nonce: u32) {
-        let told = self.nodes[it].told;
-        let pulse = self.pulse_now(it, told);
+        let reported = self.nodes[it].reported;
+        let freshness_fields = self.current_freshness(it, reported);
         let after = self.a_hop();
         self.plan(
             after,
@@ -548,51 +548,51 @@ impl LeaseSimulation {
                 process,
                 VerifierEvent::Listed(Box::new(ListAnswer {
                     nonce,
-                    pulse,
-                    position: told,
+                    freshness_fields,
+                    position: reported,
                 })),
             ),
         );
     }
 
     fn subscribe(&mut self, it: usize, stream: usize, nonce: u32) {
-        let (told, position) = (self.nodes[it].told, self.streams[stream].position);
-        let mut pulse = self.pulse_now(it, position.min(told));
-        let lost = self.nature.faults && self.dice.chance(2);
-        pulse.fresh &= position >= told && !lost;
+        let (reported, position) = (self.nodes[it].reported, self.streams[stream].position);
+        let mut freshness_fields = self.current_freshness(it, position.min(reported));
+        let lost = self.nature.faults && self.random.chance(2);
+        freshness_fields.fresh &= position >= reported && !lost;
         self.streams[stream].served = true;
         self.nodes[it].streams.push(stream);
         if !self.streams[stream].read {
             self.leave(stream);
         }
-        self.open_lease(it, stream, if lost { 0 } else { position.min(told) });
+        self.open_lease(it, stream, if lost { 0 } else { position.min(reported) });
         self.send(
             stream,
             NodeMessage::Hello {
                 id: (!lost).then_some(position),
                 nonce,
-                pulse,
+                freshness_fields,
             },
         );
         if lost {
-            self.streams[stream].position = told;
-            self.send(stream, NodeMessage::Resync(told));
+            self.streams[stream].position = reported;
+            self.send(stream, NodeMessage::Resync(reported));
         } else {
-            self.send_revocations(stream, told);
+            self.send_revocations(stream, reported);
         }
         if self.nodes[it].confirms.is_asked() {
-            self.send(stream, NodeMessage::Confirm(told));
+            self.send(stream, NodeMessage::Confirm(reported));
         }
     }
 
     fn acked(&mut self, it: usize, stream: usize, nonce: u32, index: LogIndex) {
-        let told = self.nodes[it].told;
-        if !self.streams[stream].served || index > told {
+        let reported = self.nodes[it].reported;
+        if !self.streams[stream].served || index > reported {
             return;
         }
         self.nodes[it].confirms.acked(stream, index);
         self.look_at_confirms(it);
-        let pulse = self.pulse_now(it, told);
+        let freshness_fields = self.current_freshness(it, reported);
         let (after, verifier, process) = (
             self.a_hop(),
             self.streams[stream].verifier,
@@ -601,7 +601,7 @@ impl LeaseSimulation {
         let answer = Box::new(AckAnswer {
             stream,
             nonce,
-            pulse,
+            freshness_fields,
         });
         self.plan(
             after,

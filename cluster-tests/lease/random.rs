@@ -2,9 +2,9 @@
 
 /// A small random number generator (xorshift64*). It is good enough to mix events, and fast in an
 /// unoptimised build.
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         // Seeds next to each other must give different first numbers, and the state must not be
         // zero.

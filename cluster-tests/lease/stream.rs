@@ -5,7 +5,7 @@ use crate::machine::TrueTime;
 use crate::node::NodeEvent;
 use crate::verifier::VerifierEvent;
 use crate::world::{LeaseSimulation, PlannedEvent, say};
-use curfew_consensus::feed::Pulse;
+use curfew_consensus::feed::FreshnessFields;
 use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 
@@ -15,10 +15,10 @@ pub(crate) enum NodeMessage {
         /// `None` if a `resync` follows.
         id: Option<LogIndex>,
         nonce: u32,
-        pulse: Pulse,
+        freshness_fields: FreshnessFields,
     },
     Revocation(LogIndex),
-    Heartbeat(Pulse),
+    Heartbeat(FreshnessFields),
     /// A client waits until all verifiers have acknowledged everything up to this index.
     Confirm(LogIndex),
     Resync(LogIndex),
@@ -37,19 +37,19 @@ pub(crate) fn event(id: Option<LogIndex>, name: &str, data: &str) -> String {
 }
 
 /// A JSON object that contains the heartbeat fields and the fields in `more`.
-pub(crate) fn with_pulse(pulse: &Pulse, more: &str) -> String {
-    let pulse = serde_json::to_string(pulse).expect("texts and numbers");
+pub(crate) fn with_freshness(freshness_fields: &FreshnessFields, more: &str) -> String {
+    let freshness_fields = serde_json::to_string(freshness_fields).expect("texts and numbers");
     if more.is_empty() {
-        pulse
+        freshness_fields
     } else {
-        format!("{{{more},{}", &pulse[1..])
+        format!("{{{more},{}", &freshness_fields[1..])
     }
 }
 
 /// The response to a request for the list of revocations.
 pub(crate) struct ListAnswer {
     pub(crate) nonce: u32,
-    pub(crate) pulse: Pulse,
+    pub(crate) freshness_fields: FreshnessFields,
     pub(crate) position: LogIndex,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct ListAnswer {
 pub(crate) struct AckAnswer {
     pub(crate) stream: usize,
     pub(crate) nonce: u32,
-    pub(crate) pulse: Pulse,
+    pub(crate) freshness_fields: FreshnessFields,
 }
 
 pub(crate) struct SimulatedStream {
@@ -121,14 +121,14 @@ impl LeaseSimulation {
     }
 
     fn a_stream(&mut self) -> Option<usize> {
-        let verifier = self.dice.below(self.verifiers.len());
+        let verifier = self.random.below(self.verifiers.len());
         self.verifiers[verifier].stream
     }
 
     /// A proxy or a kernel holds back all messages from now on. Returns the stream, and the time
     /// until which it is held.
     pub(crate) fn hold_a_stream(&mut self) -> Option<(usize, TrueTime)> {
-        let until = self.now + self.dice.between(50_000, 2 * self.timing.bound);
+        let until = self.now + self.random.between(50_000, 2 * self.timing.bound);
         let stream = self.a_stream()?;
         self.streams[stream].ready = self.streams[stream].ready.max(until);
         say!(self, "stream {stream} is held back until {until}");
@@ -146,7 +146,7 @@ impl LeaseSimulation {
     /// The verifier stops reading the stream. The node notices this later.
     pub(crate) fn leave(&mut self, stream: usize) {
         self.streams[stream].read = false;
-        let after = self.dice.between(100, self.timing.bound);
+        let after = self.random.between(100, self.timing.bound);
         self.plan_node(after, self.streams[stream].node, NodeEvent::Lost(stream));
     }
 }

@@ -7,10 +7,11 @@ use crate::mistakes::Mistake;
 use crate::node::NodeEvent;
 use crate::signer::{Signer, jwks};
 use crate::stream::{
-    AckAnswer, CLUSTER_ID, ListAnswer, NodeMessage, SimulatedStream, event, position, with_pulse,
+    AckAnswer, CLUSTER_ID, ListAnswer, NodeMessage, SimulatedStream, event, position,
+    with_freshness,
 };
 use crate::world::{LeaseSimulation, say};
-use curfew_consensus::feed::Pulse;
+use curfew_consensus::feed::FreshnessFields;
 use curfew_model::domain::LogIndex;
 use curfew_verifier::clock::{Clock, Reading};
 use curfew_verifier::core::Core;
@@ -194,7 +195,7 @@ impl LeaseSimulation {
         }
         self.verifiers[it].process = process;
         self.verifier_reading(it);
-        let after = self.dice.between(0, 20_000);
+        let after = self.random.between(0, 20_000);
         self.plan_verifier(after, it, VerifierEvent::List);
         // Begin so late that without faults the verifier is fresh before the first request.
         for (from, event) in [
@@ -202,7 +203,7 @@ impl LeaseSimulation {
             (50_000, VerifierEvent::Ack),
             (600_000, VerifierEvent::Verify),
         ] {
-            let after = self.dice.between(from, from + 200_000);
+            let after = self.random.between(from, from + 200_000);
             self.plan_verifier(after, it, event);
         }
     }
@@ -235,7 +236,7 @@ impl LeaseSimulation {
                 self.remember_late(it, index);
             }
             VerifierEvent::Ack => {
-                let after = self.dice.between(200_000, 500_000);
+                let after = self.random.between(200_000, 500_000);
                 self.plan_verifier(after, it, VerifierEvent::Ack);
                 self.ack(it);
             }
@@ -244,7 +245,7 @@ impl LeaseSimulation {
             VerifierEvent::Verify => self.verify(it),
             VerifierEvent::Look { began, fresh } => {
                 self.counts.verifier_accepts += 1;
-                self.judge(it, began, |core, session| {
+                self.evaluate(it, began, |core, session| {
                     core.memory().ends(&fresh, &session.claims).is_none()
                 });
             }
@@ -252,7 +253,7 @@ impl LeaseSimulation {
                 began,
                 last,
                 unknown,
-            } => self.judge_by_old_look(it, began, last, unknown),
+            } => self.evaluate_by_old_read(it, began, last, unknown),
         }
     }
 
@@ -267,7 +268,7 @@ impl LeaseSimulation {
 
     fn ask_for_list(&mut self, it: usize) {
         let (node, nonce, process) = (
-            self.dice.below(self.nodes.len()),
+            self.random.below(self.nodes.len()),
             self.ask(it),
             self.verifiers[it].process,
         );
@@ -289,7 +290,7 @@ impl LeaseSimulation {
         it: usize,
         ListAnswer {
             nonce,
-            pulse,
+            freshness_fields,
             position: upto,
         }: &ListAnswer,
     ) {
@@ -308,7 +309,7 @@ impl LeaseSimulation {
         );
         match self.verifiers[it]
             .tracker
-            .list(with_pulse(pulse, &more).as_bytes())
+            .list(with_freshness(freshness_fields, &more).as_bytes())
         {
             Ok(_) => {
                 say!(self, "verifier {it} has the list up to {upto}");
@@ -322,7 +323,7 @@ impl LeaseSimulation {
     /// Opens a stream on any node, from the verifier's position.
     pub(crate) fn connect(&mut self, it: usize) {
         let (node, process) = (
-            self.dice.below(self.nodes.len()),
+            self.random.below(self.nodes.len()),
             self.verifiers[it].process,
         );
         let Some(position) = self.verifiers[it]
@@ -361,21 +362,28 @@ impl LeaseSimulation {
     }
 
     fn arrived(&mut self, it: usize, stream: usize) {
-        let Some(told) = self.streams[stream].next() else {
+        let Some(reported) = self.streams[stream].next() else {
             return;
         };
         self.verifiers[it].heard = self.now;
-        let due = match told {
-            NodeMessage::Hello { id, nonce, pulse } => {
-                self.count_from_arrival(it, &pulse);
-                let pulse = Pulse {
-                    fresh: pulse.fresh && self.may_renew(it),
-                    ..pulse
+        let due = match reported {
+            NodeMessage::Hello {
+                id,
+                nonce,
+                freshness_fields,
+            } => {
+                self.count_from_arrival(it, &freshness_fields);
+                let freshness_fields = FreshnessFields {
+                    fresh: freshness_fields.fresh && self.may_renew(it),
+                    ..freshness_fields
                 };
                 let more = format!(
                     r#""subscriber":"{stream}","cluster":"{CLUSTER_ID}","nonce":"{nonce}","heartbeat_ms":250"#
                 );
-                self.hear(it, &event(id, "hello", &with_pulse(&pulse, &more)))
+                self.hear(
+                    it,
+                    &event(id, "hello", &with_freshness(&freshness_fields, &more)),
+                )
             }
             NodeMessage::Revocation(index) => {
                 let late = matches!(
@@ -383,7 +391,7 @@ impl LeaseSimulation {
                     Some(Mistake::VerifierRenewsBeforeVisible | Mistake::AcknowledgesBeforeVisible)
                 );
                 if late {
-                    let after = self.dice.between(0, 300_000);
+                    let after = self.random.between(0, 300_000);
                     self.verifiers[it].late += 1;
                     self.plan_verifier(after, it, VerifierEvent::Remember(index));
                 }
@@ -401,7 +409,7 @@ impl LeaseSimulation {
                     ),
                 )
             }
-            NodeMessage::Heartbeat(pulse) => self.heartbeat(it, pulse),
+            NodeMessage::Heartbeat(freshness_fields) => self.heartbeat(it, freshness_fields),
             NodeMessage::Confirm(index) => self.hear(
                 it,
                 &event(None, "confirm", &format!(r#"{{"index":{index}}}"#)),
@@ -442,28 +450,31 @@ impl LeaseSimulation {
         due
     }
 
-    fn heartbeat(&mut self, it: usize, pulse: Pulse) -> Due {
+    fn heartbeat(&mut self, it: usize, freshness_fields: FreshnessFields) -> Due {
         if !self.may_renew(it) {
             return Due::default();
         }
-        self.count_from_arrival(it, &pulse);
+        self.count_from_arrival(it, &freshness_fields);
         let later_ms = if self.nature.mistake == Some(Mistake::AnchorsAfterTheBeat) {
             60_000
         } else {
             0
         };
-        let pulse = Pulse {
-            t_ms: pulse.t_ms + later_ms,
-            staleness_ms: pulse.staleness_ms + later_ms,
-            ..pulse
+        let freshness_fields = FreshnessFields {
+            t_ms: freshness_fields.t_ms + later_ms,
+            staleness_ms: freshness_fields.staleness_ms + later_ms,
+            ..freshness_fields
         };
         // A node that is behind the verifier sends no id.
         let id = self.verifiers[it]
             .tracker
             .position()
-            .is_none_or(|position| position.index <= pulse.index)
-            .then_some(pulse.index);
-        self.hear(it, &event(id, "heartbeat", &with_pulse(&pulse, "")))
+            .is_none_or(|position| position.index <= freshness_fields.index)
+            .then_some(freshness_fields.index);
+        self.hear(
+            it,
+            &event(id, "heartbeat", &with_freshness(&freshness_fields, "")),
+        )
     }
 
     /// Whether the verifier may renew its lease now. With the mistake `AcknowledgesBeforeVisible`,
@@ -475,13 +486,13 @@ impl LeaseSimulation {
 
     /// With the mistake `VerifierCountsFromArrival`, makes an anchor from the time at which a
     /// message arrives.
-    fn count_from_arrival(&mut self, it: usize, pulse: &Pulse) {
+    fn count_from_arrival(&mut self, it: usize, freshness_fields: &FreshnessFields) {
         if self.nature.mistake == Some(Mistake::VerifierCountsFromArrival) {
             let nonce = self.ask(it);
             // The verifier has not acknowledged anything, but this makes the anchor.
-            let _ = self.verifiers[it]
-                .tracker
-                .acknowledged(with_pulse(pulse, &format!(r#""nonce":"{nonce}""#)).as_bytes());
+            let _ = self.verifiers[it].tracker.acknowledged(
+                with_freshness(freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
+            );
         }
     }
 
@@ -510,7 +521,7 @@ impl LeaseSimulation {
         let nonce = self.ask(it);
         // A proxy may answer instead of the node, with a response from its cache.
         if self.nature.faults
-            && self.dice.chance(20)
+            && self.random.chance(20)
             && let Some(cached) = self.verifiers[it].cached.clone()
         {
             return self.plan_verifier(1, it, VerifierEvent::Acknowledged(cached));
@@ -536,13 +547,13 @@ impl LeaseSimulation {
             answer.nonce
         };
         // The tracker refuses a response that is too late or comes from a cache.
-        let _ = verifier
-            .tracker
-            .acknowledged(with_pulse(&answer.pulse, &format!(r#""nonce":"{nonce}""#)).as_bytes());
+        let _ = verifier.tracker.acknowledged(
+            with_freshness(&answer.freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
+        );
         if self.nature.mistake == Some(Mistake::RenewsByAcknowledgement)
             && verifier.tracker.subscriber().is_some()
         {
-            self.heartbeat(it, answer.pulse.clone());
+            self.heartbeat(it, answer.freshness_fields.clone());
         }
         if self.verifiers[it].stream == Some(answer.stream) {
             self.verifiers[it].cached.get_or_insert(answer);
@@ -550,8 +561,8 @@ impl LeaseSimulation {
     }
 
     fn verify(&mut self, it: usize) {
-        let again = self.dice.between(100_000, 400_000);
-        if self.dice.chance(60) {
+        let again = self.random.between(100_000, 400_000);
+        if self.random.chance(60) {
             self.plan_verifier(again, it, VerifierEvent::Verify);
         }
         self.counts.verifications += 1;
@@ -586,7 +597,7 @@ impl LeaseSimulation {
             .and_then(|lease| lease.check(reading));
         // A signature check is slow. So only a few requests call `verify`. The others use its
         // parts, and the thread may be paused between them.
-        if self.dice.chance(5) {
+        if self.random.chance(5) {
             assert_eq!(
                 self.verifiers[it]
                     .core
@@ -595,14 +606,14 @@ impl LeaseSimulation {
                 fresh.is_some(),
                 "only a fresh verifier accepts a good JWT"
             );
-            self.judge(it, began, |core, session| core.verify(&session.jwt).is_ok());
+            self.evaluate(it, began, |core, session| core.verify(&session.jwt).is_ok());
         }
         if let Some(fresh) = fresh {
             self.plan_verifier(after, it, VerifierEvent::Look { began, fresh });
         }
     }
 
-    fn judge(
+    fn evaluate(
         &mut self,
         it: usize,
         began: TrueTime,
@@ -618,7 +629,7 @@ impl LeaseSimulation {
         }
     }
 
-    fn judge_by_old_look(&mut self, it: usize, began: TrueTime, last: LogIndex, unknown: u64) {
+    fn evaluate_by_old_read(&mut self, it: usize, began: TrueTime, last: LogIndex, unknown: u64) {
         let reading = self.verifier_reading(it);
         if self.verifiers[it]
             .core

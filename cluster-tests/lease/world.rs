@@ -1,11 +1,11 @@
 //! The simulated world: its machines and processes, the queue of events, and the random faults.
 
-use crate::dice::Dice;
 use crate::history::{EntryEffect, History};
 use crate::machine::{MachineClocks, TrueTime};
 use crate::mistakes::Mistake;
 use crate::node::{NodeEvent, SimulatedNode};
 use crate::queue::EventQueue;
+use crate::random::Rng;
 use crate::stream::SimulatedStream;
 use crate::verifier::{SimulatedVerifier, VerifierEvent};
 use curfew_model::domain::LogIndex;
@@ -72,7 +72,7 @@ pub(crate) struct Nature {
 
 pub(crate) struct LeaseSimulation {
     pub(crate) now: TrueTime,
-    pub(crate) dice: Dice,
+    pub(crate) random: Rng,
     pub(crate) nature: Nature,
     pub(crate) machines: Vec<MachineClocks>,
     /// For each machine, the time until which its process does nothing, because the process or the
@@ -88,7 +88,7 @@ pub(crate) struct LeaseSimulation {
     pub(crate) timing: Timing,
     pub(crate) counts: RunCounts,
     pub(crate) violation: Option<String>,
-    pub(crate) told: Option<Vec<String>>,
+    pub(crate) reported: Option<Vec<String>>,
     queue: EventQueue<PlannedEvent>,
 }
 
@@ -104,8 +104,8 @@ pub(crate) struct Timing {
 /// Adds a line to the log, if the log of this seed was requested.
 macro_rules! say {
     ($world:expr, $($what:tt)*) => {
-        if let Some(told) = &mut $world.told {
-            told.push(format!("{:>9} {}", $world.now, format_args!($($what)*)));
+        if let Some(reported) = &mut $world.reported {
+            reported.push(format!("{:>9} {}", $world.now, format_args!($($what)*)));
         }
     };
 }
@@ -113,19 +113,19 @@ pub(crate) use say;
 
 impl LeaseSimulation {
     pub(crate) fn new(seed: u64, nature: Nature, tell: bool) -> Self {
-        let mut dice = Dice::new(seed);
-        let bound_ms = dice.pick(&[500, 800, 1_200, 2_000]);
+        let mut random = Rng::new(seed);
+        let bound_ms = random.pick(&[500, 800, 1_200, 2_000]);
         let bound = bound_ms * 1000;
         let timing = Timing {
-            refresh: dice.between(90_000, 240_000),
-            heartbeat: dice.between(90_000, 240_000),
+            refresh: random.between(90_000, 240_000),
+            heartbeat: random.between(90_000, 240_000),
             bound,
-            end: BEGINNING + 800_000 + bound + dice.between(bound, 2 * bound + 1),
+            end: BEGINNING + 800_000 + bound + random.between(bound, 2 * bound + 1),
         };
-        let (nodes, verifiers) = (dice.pick(&[3, 3, 4]), dice.pick(&[1, 2, 3]));
+        let (nodes, verifiers) = (random.pick(&[3, 3, 4]), random.pick(&[1, 2, 3]));
         let mut world = Self {
             now: BEGINNING,
-            dice,
+            random,
             nature,
             machines: Vec::new(),
             idle_until: vec![0; nodes + verifiers],
@@ -139,7 +139,7 @@ impl LeaseSimulation {
             timing,
             counts: RunCounts::default(),
             violation: None,
-            told: tell.then(Vec::new),
+            reported: tell.then(Vec::new),
             queue: EventQueue::new(BEGINNING),
         };
         for _ in 0..nodes + verifiers {
@@ -160,8 +160,8 @@ impl LeaseSimulation {
 
     fn a_machine(&mut self) -> MachineClocks {
         let (boot_us, ahead_us) = (
-            self.dice.between(1_000_000, 9_000_000_000),
-            self.dice.between(0, 120_000_000) as i64,
+            self.random.between(1_000_000, 9_000_000_000),
+            self.random.between(0, 120_000_000) as i64,
         );
         let ppm = self.a_rate();
         MachineClocks::new(self.now, boot_us, ahead_us, ppm)
@@ -174,19 +174,19 @@ impl LeaseSimulation {
         } else {
             DRIFT_PPM
         };
-        let between = self.dice.between(0, 2 * most as u64 + 1) as i64 - most;
-        self.dice.pick(&[-most, most, between])
+        let between = self.random.between(0, 2 * most as u64 + 1) as i64 - most;
+        self.random.pick(&[-most, most, between])
     }
 
     fn plan_the_course(&mut self) {
         let (from, end) = (BEGINNING + 600_000, self.timing.end - self.timing.bound);
-        for _ in 0..self.dice.between(2, 6) {
-            let at = self.dice.between(from, end);
+        for _ in 0..self.random.between(2, 6) {
+            let at = self.random.between(from, end);
             self.plan_at(at, PlannedEvent::Propose(ClientProposal::Revocation));
         }
         if self.nature.faults {
-            for _ in 0..self.dice.between(2, 8) {
-                let at = self.dice.between(from - 300_000, end);
+            for _ in 0..self.random.between(2, 8) {
+                let at = self.random.between(from - 300_000, end);
                 self.plan_at(at, PlannedEvent::Fault);
             }
         }
@@ -250,20 +250,20 @@ impl LeaseSimulation {
 
     /// How long a message travels. With faults, this is sometimes much longer.
     pub(crate) fn a_hop(&mut self) -> TrueTime {
-        if self.nature.faults && self.dice.chance(2) {
-            self.dice.between(3_000, 400_000)
+        if self.nature.faults && self.random.chance(2) {
+            self.random.between(3_000, 400_000)
         } else {
-            self.dice.between(50, 3_000)
+            self.random.between(50, 3_000)
         }
     }
 
     /// The time between two steps of a process. It is usually very short. With faults, the
     /// scheduler sometimes pauses the process in between.
     pub(crate) fn a_step(&mut self) -> TrueTime {
-        if self.nature.faults && self.dice.chance(4) {
-            self.dice.between(100, 300_000)
+        if self.nature.faults && self.random.chance(4) {
+            self.random.between(100, 300_000)
         } else {
-            self.dice.between(0, 100)
+            self.random.between(0, 100)
         }
     }
 
@@ -290,18 +290,18 @@ impl LeaseSimulation {
             return;
         };
         self.try_everybody(bound_us);
-        let somewhere = self.dice.between(0, bound_us + bound_us / 2);
+        let somewhere = self.random.between(0, bound_us + bound_us / 2);
         self.try_everybody(somewhere);
     }
 
     /// Plans a request to every node and verifier, shortly after `after`.
     pub(crate) fn try_everybody(&mut self, after: TrueTime) {
         for node in 0..self.nodes.len() {
-            let at = after + self.dice.between(1, 1_000);
+            let at = after + self.random.between(1, 1_000);
             self.plan_node(at, node, NodeEvent::Read);
         }
         for it in 0..self.verifiers.len() {
-            let at = after + self.dice.between(1, 1_000);
+            let at = after + self.random.between(1, 1_000);
             self.plan_verifier(at, it, VerifierEvent::Verify);
         }
     }
@@ -312,7 +312,7 @@ impl LeaseSimulation {
         let able: Vec<usize> = (0..self.nodes.len())
             .filter(|it| self.is_able(*it))
             .collect();
-        self.leader = able.first().map(|_| able[self.dice.below(able.len())]);
+        self.leader = able.first().map(|_| able[self.random.below(able.len())]);
         say!(self, "term {}: the leader is {:?}", self.term, self.leader);
         match self.leader {
             // A new leader has all committed entries in its log.
@@ -332,27 +332,27 @@ impl LeaseSimulation {
 
     pub(crate) fn lead_no_more(&mut self) {
         self.leader = None;
-        let after = self.dice.between(50_000, 500_000);
+        let after = self.random.between(50_000, 500_000);
         self.plan(after, PlannedEvent::Elect);
     }
 
     fn fault(&mut self) {
         self.counts.faults += 1;
         let (nodes, all) = (self.nodes.len(), self.machines.len());
-        let (node, anybody) = (self.dice.below(nodes), self.dice.below(all));
+        let (node, anybody) = (self.random.below(nodes), self.random.below(all));
         let bound = self.timing.bound;
-        match self.dice.below(14) {
+        match self.random.below(14) {
             0 | 1 => {
-                let until = self.now + self.dice.between(20_000, 2 * bound);
+                let until = self.now + self.random.between(20_000, 2 * bound);
                 self.idle_until[anybody] = until.max(self.idle_until[anybody]);
                 say!(self, "process {anybody} is paused until {until}");
             }
             2 | 3 => {
-                let until = self.now + self.dice.between(150_000, 2 * bound);
+                let until = self.now + self.random.between(150_000, 2 * bound);
                 self.pause_machine(anybody, until);
             }
             4 => {
-                let until = self.now + self.dice.between(100_000, 2 * bound);
+                let until = self.now + self.random.between(100_000, 2 * bound);
                 self.cut_off(node, until);
             }
             5 | 6 => drop(self.hold_a_stream()),
@@ -361,7 +361,7 @@ impl LeaseSimulation {
             8 => self.lead_no_more(),
             9 => self.rates_and_walls(anybody),
             10 => {
-                let ms = self.dice.pick(&[500, 800, 1_200, 2_000]);
+                let ms = self.random.pick(&[500, 800, 1_200, 2_000]);
                 self.plan(0, PlannedEvent::Propose(ClientProposal::Policy(ms)));
             }
             11 if self.members.iter().filter(|it| **it).count() > 2 => {
@@ -389,7 +389,7 @@ impl LeaseSimulation {
         };
         let (node, before, after) = (
             self.streams[stream].node,
-            self.dice.between(50_000, 300_000),
+            self.random.between(50_000, 300_000),
             until - 200_000,
         );
         self.plan(
@@ -404,7 +404,7 @@ impl LeaseSimulation {
             self.streams[stream].verifier,
             VerifierEvent::Ack,
         );
-        if self.dice.chance(50) {
+        if self.random.chance(50) {
             self.cut_off(node, until + self.timing.bound);
         }
     }
@@ -432,7 +432,7 @@ impl LeaseSimulation {
     fn rates_and_walls(&mut self, machine: usize) {
         let (rate, step) = (
             self.a_rate(),
-            self.dice.between(0, 4_000_000) as i64 - 2_000_000,
+            self.random.between(0, 4_000_000) as i64 - 2_000_000,
         );
         self.machines[machine].set_rate(self.now, rate);
         say!(self, "the clock of machine {machine} runs {rate} ppm fast");

@@ -20,9 +20,9 @@ impl AckingSubscriber {
         std::thread::spawn(move || {
             let mut done = 0;
             while let Some(follower) = theirs.upgrade() {
-                let told = follower.told();
+                let received = follower.received();
                 let mut subscriber = Value::Null;
-                for (at, one) in told.iter().enumerate() {
+                for (at, one) in received.iter().enumerate() {
                     match one.event.as_str() {
                         "hello" => subscriber = one.json()["subscriber"].clone(),
                         "revocation" | "confirm" if at >= done => {
@@ -35,7 +35,7 @@ impl AckingSubscriber {
                         _ => {}
                     }
                 }
-                done = told.len();
+                done = received.len();
                 drop(follower);
                 crate::clock::park(Duration::from_millis(2));
             }
@@ -46,8 +46,8 @@ impl AckingSubscriber {
     /// Waits until the node has a lease that is younger than the stream. By then the node has told
     /// the leader about this verifier.
     pub fn wait_counted(&self) {
-        self.0.wait("a lease of after it began", |told| {
-            let mut beats = told
+        self.0.wait("a lease of after it began", |received| {
+            let mut beats = received
                 .iter()
                 .filter(|it| it.event == "heartbeat")
                 .map(|it| it.json());
@@ -64,8 +64,9 @@ impl AckingSubscriber {
 
     /// Waits until the stream with this number has begun.
     pub fn wait_hello(&self, connection: u64) {
-        self.0.wait("a hello", |told| {
-            told.iter()
+        self.0.wait("a hello", |received| {
+            received
+                .iter()
                 .any(|it| it.event == "hello" && it.connection >= connection)
                 .then_some(())
         });

@@ -221,8 +221,8 @@ impl RecordingClient {
 
     /// The same client with another time limit for each request.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.agent = http_client(patience);
+    pub fn time_limit(mut self, time_limit: Duration) -> Self {
+        self.agent = http_client(time_limit);
         self
     }
 
@@ -277,7 +277,7 @@ impl RecordingClient {
 
     /// Starts a session. Repeats the request until it is acknowledged.
     #[track_caller]
-    pub fn start_surely(&self, node: u64, user: &str) -> StartedSession {
+    pub fn start_with_retry(&self, node: u64, user: &str) -> StartedSession {
         crate::facts::wait_until(
             &format!("an acknowledged start at node {node}"),
             || match self.start(node, user) {
@@ -513,7 +513,7 @@ impl RecordingClient {
 
     /// Ends one session. Repeats the request until it is acknowledged.
     #[track_caller]
-    pub fn revoke_surely(&self, node: u64, session: &StartedSession) -> AckedRevocation {
+    pub fn revoke_with_retry(&self, node: u64, session: &StartedSession) -> AckedRevocation {
         crate::facts::wait_until(
             &format!("an acknowledged revocation at node {node}"),
             || match self.revoke(node, session) {

@@ -61,7 +61,7 @@ fn deadline(within: Duration) -> u64 {
 /// Ends a test. Waits until all running nodes are fresh, reads every session of the history once
 /// more, judges the history, and compares the state digests of the nodes.
 #[track_caller]
-pub fn happy_end(cluster: &TestCluster) {
+pub fn check_final_state(cluster: &TestCluster) {
     cluster.all_fresh();
     look_again(cluster);
     list_refused_users(cluster);

@@ -43,7 +43,7 @@ impl ReceivedEvent {
 
 #[derive(Debug)]
 struct SubscriberState {
-    told: Mutex<Vec<ReceivedEvent>>,
+    received: Mutex<Vec<ReceivedEvent>>,
     /// The open socket, so that another thread can break the connection.
     socket: Mutex<Option<TcpStream>>,
     /// The number of connections tried so far. It selects the next node.
@@ -65,7 +65,7 @@ impl FeedSubscriber {
         query: &str,
     ) -> Self {
         let shared = Arc::new(SubscriberState {
-            told: Mutex::default(),
+            received: Mutex::default(),
             socket: Mutex::default(),
             turn: std::sync::atomic::AtomicUsize::new(0),
             over: AtomicBool::new(false),
@@ -78,14 +78,14 @@ impl FeedSubscriber {
 
     /// All events so far.
     #[must_use]
-    pub fn told(&self) -> Vec<ReceivedEvent> {
-        lock(&self.shared.told).clone()
+    pub fn received(&self) -> Vec<ReceivedEvent> {
+        lock(&self.shared.received).clone()
     }
 
     /// All revocations so far.
     #[must_use]
     pub fn revocations(&self) -> Vec<ReceivedEvent> {
-        self.told()
+        self.received()
             .into_iter()
             .filter(|it| it.event == "revocation")
             .collect()
@@ -95,7 +95,7 @@ impl FeedSubscriber {
     #[track_caller]
     pub fn wait<T>(&self, what: &str, wanted: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
         crate::facts::wait_for(&format!("the feed tells {what}"), || {
-            wanted(&lock(&self.shared.told))
+            wanted(&lock(&self.shared.received))
         })
     }
 
@@ -103,8 +103,9 @@ impl FeedSubscriber {
     /// revocation, a heartbeat or another event has this index or a higher one.
     #[track_caller]
     pub fn wait_index(&self, index: u64) {
-        self.wait(&format!("index {index}"), |told| {
-            told.iter()
+        self.wait(&format!("index {index}"), |received| {
+            received
+                .iter()
                 .any(|it| it.index() >= Some(index))
                 .then_some(())
         });
@@ -148,7 +149,7 @@ pub struct Stalled {
     node: u64,
     stream: EventStream,
     socket: TcpStream,
-    told: Vec<ReceivedEvent>,
+    received: Vec<ReceivedEvent>,
 }
 
 impl Stalled {
@@ -169,7 +170,7 @@ impl Stalled {
             node: node.id,
             stream,
             socket,
-            told: Vec::new(),
+            received: Vec::new(),
         };
         assert_eq!(stalled.read_one().event, "hello");
         stalled
@@ -182,7 +183,7 @@ impl Stalled {
     /// When the stream ends.
     #[track_caller]
     pub fn stay_connected(&mut self) {
-        let last = self.told.last().map_or(0, |told| told.at);
+        let last = self.received.last().map_or(0, |received| received.at);
         if now_us() - last > READ_EVERY_US {
             for _ in 0..READ_AT_ONCE {
                 self.read_one();
@@ -201,7 +202,7 @@ impl Stalled {
             .set_read_timeout(Some(SENT_AGAIN_WITHIN))
             .expect("a socket has a time-out");
         while self.read_one().index() < Some(index) {}
-        self.told
+        self.received
     }
 
     #[track_caller]
@@ -212,7 +213,7 @@ impl Stalled {
             .unwrap_or_else(|e| panic!("the stream of node {} broke: {e}", self.node));
         let SseEvent { id, name, data } =
             event.unwrap_or_else(|| panic!("the stream of node {} ended", self.node));
-        self.told.push(ReceivedEvent {
+        self.received.push(ReceivedEvent {
             connection: 1,
             node: self.node,
             at: now_us(),
@@ -220,7 +221,7 @@ impl Stalled {
             event: name,
             data,
         });
-        self.told.last().expect("one was just added")
+        self.received.last().expect("one was just added")
     }
 }
 
@@ -271,7 +272,7 @@ fn follow(
 
 fn note(shared: &SubscriberState, connection: u64, node: u64, event: SseEvent) {
     let SseEvent { id, name, data } = event;
-    lock(&shared.told).push(ReceivedEvent {
+    lock(&shared.received).push(ReceivedEvent {
         connection,
         node,
         at: now_us(),

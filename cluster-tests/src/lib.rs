@@ -21,7 +21,6 @@
 pub mod acking;
 pub mod binary;
 pub mod browser;
-pub mod chance;
 pub mod check;
 pub mod client;
 pub mod clock;
@@ -36,6 +35,7 @@ pub mod machines;
 pub mod mock;
 pub mod proxy;
 pub mod redis_client;
+pub mod rng;
 pub mod secrets;
 pub mod service;
 mod sse;

@@ -3,17 +3,17 @@
 
 /// A small random number generator (SplitMix64), good enough to choose nodes and times.
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// Uses the seed in `CURFEW_TEST_SEED`, or a fixed seed by default. Prints the seed with the
     /// name of the test.
     #[must_use]
-    pub fn of_this_run(story: &str) -> Self {
+    pub fn of_this_run(scenario: &str) -> Self {
         let seed = std::env::var("CURFEW_TEST_SEED").map_or(1, |seed| {
             seed.parse().expect("CURFEW_TEST_SEED must be a number")
         });
-        println!("{story}: seed {seed} (repeat with CURFEW_TEST_SEED={seed})");
+        println!("{scenario}: seed {seed} (repeat with CURFEW_TEST_SEED={seed})");
         Self(seed)
     }
 

@@ -87,7 +87,7 @@ impl RedisClient {
 
     /// Like [`Self::ask`], but repeats the command while the node reports that it was not applied.
     #[track_caller]
-    pub fn ask_surely(&mut self, words: &[&str]) -> RedisReply {
+    pub fn ask_until_applied(&mut self, words: &[&str]) -> RedisReply {
         self.ask_with_retry(words).0
     }
 
@@ -110,7 +110,7 @@ impl RedisClient {
         }
     }
 
-    /// Like [`Self::ask_surely`], but returns the reply as it was sent.
+    /// Like [`Self::ask_until_applied`], but returns the reply as it was sent.
     #[track_caller]
     pub fn call(&mut self, words: &[&str]) -> String {
         self.ask_with_retry(words).1

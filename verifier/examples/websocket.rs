@@ -49,7 +49,7 @@ async fn talk(mut socket: WebSocket, verifier: Verifier, mut verified: Verified)
         // `select!` covers the whole turn, including the echo. So a client that reads nothing
         // cannot keep its connection open.
         let turn = tokio::select! {
-            ended = watch.ended() => break told(ended.reason),
+            ended = watch.ended() => break received(ended.reason),
             () = life_of(&verified) => break (SESSION_ENDED, "token_expired".to_owned()),
             turn = turn(&mut socket, &verifier, &verified) => turn,
         };
@@ -110,7 +110,7 @@ async fn close(mut socket: WebSocket, frame: CloseFrame) {
     .await;
 }
 
-fn told(reason: Reason) -> (u16, String) {
+fn received(reason: Reason) -> (u16, String) {
     let (code, reason) = match reason {
         Reason::Session | Reason::User | Reason::All | Reason::AnotherCluster => {
             (SESSION_ENDED, "session_revoked")

@@ -274,8 +274,11 @@ mod tests {
         assert!(refused(complete().nodes(Vec::<String>::new())).contains("nodes"));
         assert!(refused(complete().nodes(["127.0.0.1:7410"])).contains("127.0.0.1:7410"));
         assert!(refused(complete().nodes(["ftp://host"])).contains("http://"));
-        let told = refused(complete().nodes(["http://user:hunter2@host"]));
-        assert!(told.contains("host") && !told.contains("hunter2"), "{told}");
+        let received = refused(complete().nodes(["http://user:hunter2@host"]));
+        assert!(
+            received.contains("host") && !received.contains("hunter2"),
+            "{received}"
+        );
         assert!(refused(complete().api_key("a b")).contains("API key"));
         assert!(refused(complete().api_key("")).contains("API key"));
         assert!(

@@ -110,7 +110,7 @@ impl Common {
 
     /// The verdict on a JWT. Wakes the follower if the JWT names an unknown key that must be
     /// fetched.
-    pub(crate) fn judge(&self, jwt: &str) -> Result<Verified, Refused> {
+    pub(crate) fn evaluate(&self, jwt: &str) -> Result<Verified, Refused> {
         let verdict = self.core.verify(jwt);
         if matches!(verdict, Err(Refused::Stale { .. })) && self.core.keys_are_to_be_fetched() {
             self.call_follower();
@@ -124,7 +124,7 @@ impl Common {
     pub(crate) async fn verdict(&self, jwt: &str) -> Result<Verified, Refused> {
         for _ in 0..CHECKS_FOR_KEYS {
             let looked = self.looked.notified();
-            let verdict = self.judge(jwt);
+            let verdict = self.evaluate(jwt);
             if !matches!(verdict, Err(Refused::Stale { .. }))
                 || !self.is_running()
                 || !self.is_fresh()

@@ -44,7 +44,7 @@ pub struct Core {
     /// Additional accepted issuers, used while the cluster changes its issuer.
     other_issuers: Vec<String>,
     clock: Watched,
-    told: ArcSwap<FeedTime>,
+    feed_time: ArcSwap<FeedTime>,
     keys: ArcSwap<Keys>,
     /// Incremented whenever the keys or the issuer change. A JWT that was cached in an earlier
     /// epoch is verified again.
@@ -53,7 +53,7 @@ pub struct Core {
     memory: Memory,
     seen: Seen<Known>,
     sweeps: AtomicUsize,
-    /// Serializes updates to `told` and `keys`.
+    /// Serializes updates to `feed_time` and `keys`.
     writing: Mutex<()>,
 }
 
@@ -109,7 +109,7 @@ impl Core {
             issuer: ArcSwapOption::from_pointee(settings.issuer.clone()),
             other_issuers: Vec::new(),
             clock: Watched::new(clock),
-            told: ArcSwap::default(),
+            feed_time: ArcSwap::default(),
             keys: ArcSwap::default(),
             epoch: AtomicU64::new(0),
             wanted: Wanted::default(),
@@ -147,13 +147,13 @@ impl Core {
         // Load the epoch before the keys and the issuer. Otherwise a result based on old keys could
         // be cached under the new epoch.
         let epoch = self.epoch.load(Ordering::Acquire);
-        let told = self.told.load();
-        let fresh = self.fresh(&told, now)?;
+        let feed_time = self.feed_time.load();
+        let fresh = self.fresh(&feed_time, now)?;
         let issuer = self.issuer.load();
         let issuer = issuer.as_deref().ok_or(Refused::Stale {
             retry_after_seconds: RETRY_SOON_SECONDS,
         })?;
-        let expect = self.expect(issuer, told.now_ms(now));
+        let expect = self.expect(issuer, feed_time.now_ms(now));
         if let Some(known) = self
             .seen
             .find(jwt)
@@ -198,15 +198,15 @@ impl Core {
     }
 
     /// Returns a proof of freshness, or [`Refused::Stale`] if the lease is not valid.
-    fn fresh(&self, told: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
-        let proof = told.lease.and_then(|lease| match self.settings.stale {
+    fn fresh(&self, feed_time: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
+        let proof = feed_time.lease.and_then(|lease| match self.settings.stale {
             StaleMode::AcceptUntil(grace) => {
                 lease.check_within(now, u64::try_from(grace.as_micros()).unwrap_or(u64::MAX))
             }
             StaleMode::FailClosed | StaleMode::AskANode => lease.check(now),
         });
         proof.ok_or_else(|| {
-            let lasting = told
+            let lasting = feed_time
                 .lease
                 .is_some_and(|lease| lease.ended_for_us(now) >= LATER_AFTER_US);
             Refused::Stale {
@@ -242,16 +242,16 @@ impl Core {
     fn by_any_issuer<T>(
         &self,
         expect: Expect<'_>,
-        judge: impl Fn(Expect<'_>) -> Result<T, Refused>,
+        evaluate: impl Fn(Expect<'_>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        let mut judged = judge(expect);
+        let mut evaluated = evaluate(expect);
         for issuer in &self.other_issuers {
-            if !matches!(judged, Err(Refused::Invalid(JwtError::Issuer))) {
+            if !matches!(evaluated, Err(Refused::Invalid(JwtError::Issuer))) {
                 break;
             }
-            judged = judge(Expect { issuer, ..expect });
+            evaluated = evaluate(Expect { issuer, ..expect });
         }
-        judged
+        evaluated
     }
 
     fn verify_new(
@@ -300,7 +300,7 @@ impl Core {
         let issuer = self.issuer.load();
         let expect = self.expect(
             issuer.as_deref().ok_or_else(|| stale.clone())?,
-            self.told.load().now_ms(now),
+            self.feed_time.load().now_ms(now),
         );
         let keys = self.keys.load();
         let jws = parse(jwt, &keys)?;
@@ -432,7 +432,9 @@ impl Core {
     /// revocation that the new lease covers.
     #[doc(hidden)]
     pub fn renew(&self, lease: Lease) {
-        self.change(|told| told.lease = Some(told.lease.map_or(lease, |held| held.longer(lease))));
+        self.change(|feed_time| {
+            feed_time.lease = Some(feed_time.lease.map_or(lease, |held| held.longer(lease)))
+        });
         self.sweep_some();
     }
 
@@ -441,7 +443,7 @@ impl Core {
     #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
         let now = self.clock.reading();
-        self.told.load().now_ms(now)
+        self.feed_time.load().now_ms(now)
     }
 
     /// Whether a JWT has expired, allowing for the leeway. A revocation may be deleted only after
@@ -454,21 +456,21 @@ impl Core {
     #[must_use]
     #[doc(hidden)]
     pub fn lease(&self) -> Option<Lease> {
-        self.told.load().lease
+        self.feed_time.load().lease
     }
 
     /// Stores the cluster time reported by a node. Call this before renewing the lease from the
     /// same message.
     #[doc(hidden)]
     pub fn tell_time(&self, now_ms: u64, received: Reading) {
-        self.change(|told| {
-            let known_ms = told.time.map_or(0, |time| time.at_least_ms(received));
-            let in_doubt = std::mem::take(&mut told.time_in_doubt);
+        self.change(|feed_time| {
+            let known_ms = feed_time.time.map_or(0, |time| time.at_least_ms(received));
+            let in_doubt = std::mem::take(&mut feed_time.time_in_doubt);
             let back_ms = known_ms.saturating_sub(now_ms);
             if now_ms <= known_ms && back_ms <= SET_BACK_MS && !in_doubt {
                 return;
             }
-            told.time = Some(Time {
+            feed_time.time = Some(Time {
                 now_ms,
                 boot_us: received.boot_us,
             });
@@ -477,7 +479,7 @@ impl Core {
                 // Moving time back this far can revive expired JWTs whose revocations were already
                 // deleted. Drop the lease so that nothing is accepted until a node that knows those
                 // revocations renews it.
-                told.lease = None;
+                feed_time.lease = None;
             }
         });
     }
@@ -487,13 +489,13 @@ impl Core {
     /// expired by that time may have been deleted.
     #[doc(hidden)]
     pub fn forget_time(&self) {
-        self.change(|told| told.time_in_doubt = true);
+        self.change(|feed_time| feed_time.time_in_doubt = true);
     }
 
     /// Discards the lease, keys, revocations, and cache because they belong to a different cluster.
     #[doc(hidden)]
     pub fn clear(&self) {
-        self.change(|told| *told = FeedTime::default());
+        self.change(|feed_time| *feed_time = FeedTime::default());
         self.set_keys(Keys::default());
         self.keys_changed();
         self.memory.clear();
@@ -516,9 +518,9 @@ impl Core {
 
     fn change(&self, change: impl FnOnce(&mut FeedTime)) {
         let _writing = self.writing();
-        let mut told = **self.told.load();
-        change(&mut told);
-        self.told.store(Arc::new(told));
+        let mut feed_time = **self.feed_time.load();
+        change(&mut feed_time);
+        self.feed_time.store(Arc::new(feed_time));
     }
 
     fn writing(&self) -> std::sync::MutexGuard<'_, ()> {
@@ -532,9 +534,9 @@ impl Core {
             self.sweeps.fetch_add(1, Ordering::Relaxed),
             self.clock.reading(),
         );
-        self.memory.sweep_part(part, now, self.kept_beyond_us());
+        self.memory.sweep_shard(part, now, self.kept_beyond_us());
         let over_ms = self
-            .told
+            .feed_time
             .load()
             .now_ms(now)
             .saturating_sub(self.leeway_ms());
@@ -559,7 +561,7 @@ impl Core {
 impl fmt::Debug for Core {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Core")
-            .field("told", &self.told.load())
+            .field("told", &self.feed_time.load())
             .field("keys", &self.keys.load())
             .field("memory", &self.memory)
             .finish_non_exhaustive()

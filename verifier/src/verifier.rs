@@ -31,7 +31,7 @@ impl Verifier {
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
-        let verdict = self.0.common.judge(jwt);
+        let verdict = self.0.common.evaluate(jwt);
         self.counted(match (verdict, &self.0.follower.asks) {
             (Err(stale @ Refused::Stale { .. }), Some(asks)) => {
                 asks.ask(&self.0.common, jwt, stale)

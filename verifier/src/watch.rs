@@ -328,14 +328,14 @@ mod tests {
     use super::*;
     use crate::fixtures::{SetClock, Signer, claims, fresh_core, session, settings};
 
-    struct WatchStory {
+    struct WatchScenario {
         clock: Arc<SetClock>,
         core: Core,
         signer: Signer,
         watches: Arc<Watches>,
     }
 
-    impl WatchStory {
+    impl WatchScenario {
         fn new() -> Self {
             let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
             Self {
@@ -373,15 +373,15 @@ mod tests {
 
     #[test]
     fn each_scope_ends_only_what_it_covers() {
-        let story = WatchStory::new();
+        let scenario = WatchScenario::new();
         let (mut one, mut spared, mut later, mut other) = (
-            story.watch(1, "ada", 5),
-            story.watch(2, "ada", 5),
-            story.watch(3, "ada", 9),
-            story.watch(4, "eve", 5),
+            scenario.watch(1, "ada", 5),
+            scenario.watch(2, "ada", 5),
+            scenario.watch(3, "ada", 9),
+            scenario.watch(4, "eve", 5),
         );
-        let mut twice = story.watch(1, "ada", 5);
-        story.revoke(Scope::User {
+        let mut twice = scenario.watch(1, "ada", 5);
+        scenario.revoke(Scope::User {
             user_id: "ada".to_owned(),
             rev_below: 8,
             except: Some(session(2)),
@@ -391,13 +391,13 @@ mod tests {
             (Some(Reason::User), Some(Reason::User))
         );
         assert_eq!([&mut spared, &mut later, &mut other].map(reason), [None; 3]);
-        story.revoke(Scope::Session(session(2)));
-        story.revoke(Scope::All { rev_below: 6 });
+        scenario.revoke(Scope::Session(session(2)));
+        scenario.revoke(Scope::All { rev_below: 6 });
         assert_eq!(
             [&mut spared, &mut later, &mut other].map(reason),
             [Some(Reason::Session), None, Some(Reason::All)]
         );
-        story.revoke(Scope::Key {
+        scenario.revoke(Scope::Key {
             kid: "k1".to_owned(),
         });
         assert_eq!(
@@ -405,106 +405,108 @@ mod tests {
             (Some(Reason::Key), Some(Reason::User)),
             "what has ended stays ended"
         );
-        assert_eq!(story.watches.len(), 0);
+        assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
     fn watch_after_a_revocation_ends_at_once() {
-        let story = WatchStory::new();
-        let verified = story
+        let scenario = WatchScenario::new();
+        let verified = scenario
             .core
-            .verify(&story.signer.jwt(&claims(session(1), "ada", 5)))
+            .verify(&scenario.signer.jwt(&claims(session(1), "ada", 5)))
             .unwrap();
-        story.revoke(Scope::Session(session(1)));
+        scenario.revoke(Scope::Session(session(1)));
         assert_eq!(
-            reason(&mut story.watches.watch(&verified, &story.core)),
+            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::Session)
         );
-        assert_eq!(story.watches.len(), 0);
+        assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
     fn expired_jwt_is_not_watched() {
-        let story = WatchStory::new();
-        let verified = story
+        let scenario = WatchScenario::new();
+        let verified = scenario
             .core
-            .verify(&story.signer.jwt(&claims(session(1), "ada", 5)))
+            .verify(&scenario.signer.jwt(&claims(session(1), "ada", 5)))
             .unwrap();
-        story.clock.pass_ms(304_999);
+        scenario.clock.pass_ms(304_999);
         assert_eq!(
-            reason(&mut story.watches.watch(&verified, &story.core)),
+            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             None,
             "it would be accepted now"
         );
-        story.clock.pass_ms(1);
+        scenario.clock.pass_ms(1);
         assert_eq!(
-            reason(&mut story.watches.watch(&verified, &story.core)),
+            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::Gap)
         );
-        assert_eq!(story.watches.len(), 0);
+        assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
     fn jwt_of_a_former_cluster_is_not_watched() {
-        let story = WatchStory::new();
-        let verified = story
+        let scenario = WatchScenario::new();
+        let verified = scenario
             .core
-            .verify(&story.signer.jwt(&claims(session(1), "ada", 5)))
+            .verify(&scenario.signer.jwt(&claims(session(1), "ada", 5)))
             .unwrap();
-        story.core.clear();
+        scenario.core.clear();
         assert_eq!(
-            reason(&mut story.watches.watch(&verified, &story.core)),
+            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::AnotherCluster)
         );
-        assert_eq!(story.watches.len(), 0);
+        assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
     fn gap_ends_watches_of_expired_jwts() {
-        let story = WatchStory::new();
-        let mut watch = story.watch(1, "ada", 5);
+        let scenario = WatchScenario::new();
+        let mut watch = scenario.watch(1, "ada", 5);
         let ends_ms = (crate::fixtures::NOW_SECONDS + 300) * 1000;
-        story.watches.gap(ends_ms - 1);
+        scenario.watches.gap(ends_ms - 1);
         assert_eq!(
             reason(&mut watch),
             None,
             "were it revoked, the list would tell"
         );
-        story.watches.gap(ends_ms);
+        scenario.watches.gap(ends_ms);
         assert_eq!(reason(&mut watch), Some(Reason::Gap));
     }
 
     /// One user may have nearly all watches. Ending them must not take quadratic time.
     #[test]
     fn many_watches_of_one_user_end_together() {
-        let story = WatchStory::new();
-        let verified = story
+        let scenario = WatchScenario::new();
+        let verified = scenario
             .core
-            .verify(&story.signer.jwt(&claims(session(1), "ada", 5)))
+            .verify(&scenario.signer.jwt(&claims(session(1), "ada", 5)))
             .unwrap();
         let mut watches: Vec<Watch> = (0..WATCHES_MAX)
-            .map(|_| story.watches.watch(&verified, &story.core))
+            .map(|_| scenario.watches.watch(&verified, &scenario.core))
             .collect();
         assert_eq!(
-            reason(&mut story.watches.watch(&verified, &story.core)),
+            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::TooManyWatches)
         );
-        story.revoke(Scope::Session(session(1)));
+        scenario.revoke(Scope::Session(session(1)));
         assert!(
             watches
                 .iter_mut()
                 .all(|watch| reason(watch) == Some(Reason::Session))
         );
-        assert_eq!(story.watches.len(), 0);
+        assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
     fn dropped_watch_leaves_nothing_behind() {
-        let story = WatchStory::new();
-        let watches: Vec<Watch> = (0..100).map(|byte| story.watch(byte, "ada", 5)).collect();
-        assert_eq!(story.watches.len(), 100);
+        let scenario = WatchScenario::new();
+        let watches: Vec<Watch> = (0..100)
+            .map(|byte| scenario.watch(byte, "ada", 5))
+            .collect();
+        assert_eq!(scenario.watches.len(), 100);
         drop(watches);
-        let inner = story.watches.lock();
+        let inner = scenario.watches.lock();
         assert!(
             inner.watched.is_empty() && inner.of_session.is_empty() && inner.of_user.is_empty()
         );
@@ -512,11 +514,14 @@ mod tests {
 
     #[test]
     fn end_of_the_follower_ends_all_watches() {
-        let story = WatchStory::new();
-        let mut before = story.watch(1, "ada", 5);
-        story.watches.stop();
+        let scenario = WatchScenario::new();
+        let mut before = scenario.watch(1, "ada", 5);
+        scenario.watches.stop();
         assert_eq!(
-            [reason(&mut before), reason(&mut story.watch(2, "ada", 5))],
+            [
+                reason(&mut before),
+                reason(&mut scenario.watch(2, "ada", 5))
+            ],
             [Some(Reason::Stopped); 2]
         );
     }

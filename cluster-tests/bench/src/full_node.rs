@@ -6,7 +6,7 @@ use super::progress::grouped;
 use super::requests::{Credentials, NodeApi};
 use super::rounds::Bench;
 use crate::machine::usage::{resident_bytes, wait_until_idle};
-use cluster_tests::chance::Chance;
+use cluster_tests::rng::Rng;
 
 /// The number of sessions whose credentials are kept.
 const SAMPLE: u64 = 20_000;
@@ -32,7 +32,7 @@ impl FullNode {
         let empty_bytes = idle_memory_bytes(&nodes)?;
         let mut sample = api.start_sessions("user", sessions, SAMPLE)?;
         let bytes_per_session = (idle_memory_bytes(&nodes)? - empty_bytes) / sessions as f64;
-        Chance::from_seed(1).shuffle(&mut sample);
+        Rng::from_seed(1).shuffle(&mut sample);
         Ok(Self {
             nodes,
             sample,

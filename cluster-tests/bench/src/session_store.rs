@@ -31,7 +31,7 @@ impl SessionStore<'_> {
     pub(crate) fn fill(self) -> Result<(), NoFigure> {
         let store = |client: &mut RedisClient, nth| {
             let number = format!("{nth:012}");
-            match client.ask_surely(&["SET", &key(&number), &self.data(&number)]) {
+            match client.ask_until_applied(&["SET", &key(&number), &self.data(&number)]) {
                 RedisAnswer::Word(_) => Ok(None::<()>),
                 other => Err(NoFigure::because(format!("SET returned {other:?}"))),
             }

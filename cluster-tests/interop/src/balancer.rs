@@ -106,7 +106,7 @@ fn loses_none(
     if !lost.is_empty() {
         return Err(ExampleResult::Failed(format!("starts were lost: {lost:?}")));
     }
-    let session = cluster.client("interop").start_surely(1, "ada");
+    let session = cluster.client("interop").start_with_retry(1, "ada");
     for fault in NodeFault::ALL {
         let _broken = fault.begin(cluster, cluster.a_follower());
         serves(cluster, at, &session.token)

@@ -21,10 +21,10 @@ pub(crate) struct ProgramEnvironment {
 
 pub(crate) const ALL: &[(&str, ExampleRun)] = &[
     ("Go", |cluster, folder| {
-        judge(go(&given(cluster, "/"), folder))
+        evaluate(go(&given(cluster, "/"), folder))
     }),
     ("Java", |cluster, folder| {
-        judge(java(&given(cluster, "/"), folder))
+        evaluate(java(&given(cluster, "/"), folder))
     }),
     ("Follow the revocation feed", feed),
 ];
@@ -55,7 +55,7 @@ pub(crate) fn given(cluster: &TestCluster, end: &str) -> ProgramEnvironment {
     }
 }
 
-fn judge(ran: Result<String, ExampleResult>) -> Result<(), ExampleResult> {
+fn evaluate(ran: Result<String, ExampleResult>) -> Result<(), ExampleResult> {
     let printed = ran?;
     if printed == USER {
         Ok(())
@@ -143,8 +143,8 @@ fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
             .args(["install", "--silent", "eventsource"])
             .current_dir(folder),
     )?;
-    let told = folder.join("told");
-    let output = File::create(&told).expect("there is room for a file");
+    let received = folder.join("told");
+    let output = File::create(&received).expect("there is room for a file");
     let key = api_key(cluster, "feed", "feed", &["revocations:read"]);
     let mut command = Command::new(node);
     command
@@ -155,8 +155,8 @@ fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let _follower = Running::start(&mut command)?;
     let client = cluster.client("interop");
     wait_until("the program tells of a revocation", || {
-        client.revoke_surely(2, &client.start_surely(1, USER));
-        let said = std::fs::read_to_string(&told).unwrap_or_default();
+        client.revoke_with_retry(2, &client.start_with_retry(1, USER));
+        let said = std::fs::read_to_string(&received).unwrap_or_default();
         if said.lines().next() == Some("session ada") {
             Ok(())
         } else {

@@ -276,7 +276,7 @@ fn guards(
     unavailable: Unavailable,
 ) -> Result<(), ExampleResult> {
     let client = cluster.client("interop");
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     wait_until("the proxy answers", || {
         match send(at, "GET", "/app", Some(&session.token)) {
             // Some proxies start listening before they have loaded their routes, and return 404
@@ -336,7 +336,7 @@ fn guards(
 
     for fault in NodeFault::ALL {
         // Apache keeps the result for a session for a second. So this session is new to the proxy.
-        let unseen = client.start_surely(1, "ada");
+        let unseen = client.start_with_retry(1, "ada");
         let broken = fault.begin(cluster, 1);
         let asked_us = clock::now_us();
         let response = send(at, "GET", "/app", Some(&unseen.token));
@@ -352,7 +352,7 @@ fn guards(
         }
     }
 
-    client.revoke_surely(1, &session);
+    client.revoke_with_retry(1, &session);
     wait_until("a revoked session is refused", || {
         match send(at, "GET", "/app", Some(&session.token)) {
             Ok(HttpAnswer { status: 401, .. }) => Ok(()),

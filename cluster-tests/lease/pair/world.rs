@@ -2,7 +2,7 @@
 
 use super::Omission;
 use super::raft::{Entry, Membership, Message, NODES_MAX, Node, NodeSet, Role, is_at_least};
-use crate::dice::Dice;
+use crate::random::Rng;
 use curfew_consensus::raft::{PairLeader, PairVote};
 use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ struct Machine {
 }
 
 pub(super) struct World<'a> {
-    dice: Dice,
+    random: Rng,
     omitted: &'static [Omission],
     counts: &'a mut ReadCounts,
     machines: Vec<Machine>,
@@ -68,9 +68,9 @@ pub(super) struct World<'a> {
 
 impl<'a> World<'a> {
     pub(super) fn new(seed: u64, omitted: &'static [Omission], counts: &'a mut ReadCounts) -> Self {
-        let mut dice = Dice::new(seed);
-        let size = 3 + dice.below(NODES_MAX - 2);
-        let voters = dice.pick(&[0b111, 0b111, (1 << size) - 1]);
+        let mut random = Rng::new(seed);
+        let size = 3 + random.below(NODES_MAX - 2);
+        let voters = random.pick(&[0b111, 0b111, (1 << size) - 1]);
         let machine = |id| Machine {
             node: Node::new(id, voters),
             metrics: Node::new(id, voters),
@@ -79,7 +79,7 @@ impl<'a> World<'a> {
             waiting: Vec::new(),
         };
         Self {
-            dice,
+            random,
             omitted,
             counts,
             machines: (0..size).map(machine).collect(),
@@ -101,9 +101,9 @@ impl<'a> World<'a> {
     }
 
     fn step(&mut self) {
-        let id = self.dice.below(self.machines.len());
+        let id = self.random.below(self.machines.len());
         let is_leader = self.machines[id].node.is_leader();
-        match self.dice.below(1000) {
+        match self.random.below(1000) {
             0..10 => self.partition(),
             10..14 => self.side = 0,
             14..20 => self.restart(id),
@@ -118,7 +118,7 @@ impl<'a> World<'a> {
         }
         self.note_commits(id);
         self.finish_rounds(id);
-        for _ in 0..self.dice.below(4).min(self.packets.len()) {
+        for _ in 0..self.random.below(4).min(self.packets.len()) {
             let id = self.deliver();
             self.note_commits(id);
             self.finish_rounds(id);
@@ -127,7 +127,7 @@ impl<'a> World<'a> {
 
     /// Also copies the disks: a copy from this moment knows nothing of a leader on the other side.
     fn partition(&mut self) {
-        self.side = self.dice.below(1 << self.machines.len()) as NodeSet;
+        self.side = self.random.below(1 << self.machines.len()) as NodeSet;
         for machine in &mut self.machines {
             machine.copy = machine.node.clone();
         }
@@ -145,7 +145,7 @@ impl<'a> World<'a> {
 
     fn restart(&mut self, id: usize) {
         let Machine { node, waiting, .. } = &mut self.machines[id];
-        node.restart(node.committed.saturating_sub(self.dice.below(3)));
+        node.restart(node.committed.saturating_sub(self.random.below(3)));
         waiting.clear();
     }
 
@@ -156,7 +156,7 @@ impl<'a> World<'a> {
         let machine = &mut self.machines[id];
         if is_first && (1..machine.node.vote.term).contains(&machine.copy.vote.term) {
             (machine.node, machine.went_back) = (machine.copy.clone(), true);
-            self.side ^= NodeSet::from(self.dice.chance(50)) << id;
+            self.side ^= NodeSet::from(self.random.chance(50)) << id;
             self.restart(id);
         }
     }
@@ -174,7 +174,7 @@ impl<'a> World<'a> {
         let (last, index) = (node.membership(), node.log.len());
         let new = match last.is_joint() {
             true => last.new,
-            false => self.dice.between(1, 1 << self.machines.len()) as NodeSet,
+            false => self.random.between(1, 1 << self.machines.len()) as NodeSet,
         };
         if node.is_membership_committed() {
             self.propose(
@@ -195,7 +195,7 @@ impl<'a> World<'a> {
 
     fn replicate(&mut self, id: usize) {
         let node = &self.machines[id].node;
-        let last = (node.log.len() - 1).saturating_sub(self.dice.pick(&[0, 0, 0, 1, 2]));
+        let last = (node.log.len() - 1).saturating_sub(self.random.pick(&[0, 0, 0, 1, 2]));
         let append = node.replicate(last, self.last_round);
         self.broadcast(id, &append);
     }
@@ -204,11 +204,11 @@ impl<'a> World<'a> {
     fn deliver(&mut self) -> usize {
         let (from, to, packet) = self
             .packets
-            .swap_remove(self.dice.below(self.packets.len()));
+            .swap_remove(self.random.below(self.packets.len()));
         // Reads have their own connections, which may still work.
         let is_cut = (self.side >> from ^ self.side >> to) & 1 != 0
-            && (matches!(packet, Packet::Raft(_)) || self.dice.chance(50));
-        if is_cut || self.dice.chance(3) {
+            && (matches!(packet, Packet::Raft(_)) || self.random.chance(50));
+        if is_cut || self.random.chance(3) {
             return to;
         }
         let response = match packet {
@@ -255,10 +255,10 @@ impl<'a> World<'a> {
         let vote = (!went_back || self.omits(Omission::SoundDisk)).then_some(vote);
         let (known, any) = (
             node.vote.node as usize,
-            self.dice.below(self.machines.len()),
+            self.random.below(self.machines.len()),
         );
         let leader = self
-            .dice
+            .random
             .pick(&[known, known, known, metrics.vote.node as usize, any]);
         let needed = self.committed.len() - 1;
         self.packets
@@ -286,7 +286,7 @@ impl<'a> World<'a> {
             };
             self.machines[id].waiting.push(read);
             // Otherwise a later heartbeat serves this round too.
-            if self.dice.chance(25) {
+            if self.random.chance(25) {
                 self.replicate(id);
             }
         }

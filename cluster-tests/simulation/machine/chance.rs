@@ -1,12 +1,12 @@
 //! Random choices, from the same RNG that the nodes use.
 
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::ops::RangeInclusive;
 
 /// A number below `count`, which is at least 1.
 #[must_use]
 pub fn below(count: u64) -> u64 {
-    u64::from_le_bytes(dice::bytes()) % count
+    u64::from_le_bytes(random::bytes()) % count
 }
 
 /// A number in the range.

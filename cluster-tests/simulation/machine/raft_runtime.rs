@@ -1,7 +1,7 @@
 //! A tokio runtime for openraft that uses the simulator's RNG. openraft's own `DeterministicRng`
 //! works only in tasks that openraft has started.
 
-use curfew_platform::dice;
+use curfew_platform::random;
 use openraft::{AsyncRuntime, TokioRuntime};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -25,7 +25,7 @@ impl AsyncRuntime for RaftRuntime {
     type Mutex<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(u64::from_le_bytes(dice::bytes()))
+        SmallRng::seed_from_u64(u64::from_le_bytes(random::bytes()))
     }
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>

@@ -188,7 +188,7 @@ impl DemoPage<'_> {
 
     /// What the page reads from the demo.
     #[must_use]
-    pub fn story(self) -> Value {
+    pub fn scenario(self) -> Value {
         self.0
             .run("return fetch('/story').then((answer) => answer.json())")
     }

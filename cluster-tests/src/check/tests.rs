@@ -2,11 +2,11 @@
 //! that breaks it and a similar one that is allowed.
 
 use super::*;
-use crate::chance::Chance;
 use crate::history::Operation::{self, Read, RevokeSession, RevokeUser, Start};
 use crate::history::OperationOutcome::{
     self as Outcome, Accepted, Acknowledged, Done, Everywhere, Refused, Unknown,
 };
+use crate::rng::Rng;
 use history_checker::rules::*;
 
 const STALENESS_MS: u64 = 2_000;
@@ -161,19 +161,19 @@ fn rule_10_an_acknowledged_session_is_found() {
 
 /// Simulates a cluster with one variable. Each operation takes effect at one moment between its
 /// beginning and its end, so the history is valid.
-fn good_history(chance: &mut Chance) -> Vec<HistoryLine> {
+fn good_history(rng: &mut Rng) -> Vec<HistoryLine> {
     let (mut at, mut index, mut lines) = (0, 0, vec![]);
     let (mut active, mut told_by) = (false, [false; 4]);
     for step in 0..40 {
-        let (t0, effect) = (at, at + 1 + chance.below(5));
-        let t1 = effect + chance.below(5);
-        at = t1 + 1 + chance.below(3);
-        let (node, strict) = (1 + chance.below(3), chance.percent(33));
+        let (t0, effect) = (at, at + 1 + rng.below(5));
+        let t1 = effect + rng.below(5);
+        at = t1 + 1 + rng.below(3);
+        let (node, strict) = (1 + rng.below(3), rng.percent(33));
         if step == 0 {
             index += 1;
             active = true;
             lines.push(started(index, t0, t1));
-        } else if chance.percent(6) {
+        } else if rng.percent(6) {
             index += 1;
             active = false;
             lines.push(revoked(index, t0, t1));
@@ -189,12 +189,15 @@ fn good_history(chance: &mut Chance) -> Vec<HistoryLine> {
 
 #[test]
 fn valid_histories_pass_and_changed_ones_fail() {
-    let mut chance = Chance::of_this_run("checker");
+    let mut rng = Rng::of_this_run("checker");
     let (mut planted, mut caught) = (0, 0);
     for _ in 0..1_000 {
-        let good = good_history(&mut chance);
-        let told = history(&good, STALENESS_MS);
-        assert!(told.is_empty(), "a good history is called bad: {told:#?}");
+        let good = good_history(&mut rng);
+        let received = history(&good, STALENESS_MS);
+        assert!(
+            received.is_empty(),
+            "a good history is called bad: {received:#?}"
+        );
         for bad in lies(&good) {
             planted += 1;
             caught += usize::from(!history(&bad, STALENESS_MS).is_empty());

@@ -15,7 +15,7 @@ use toml_edit::DocumentMut;
 /// The number of nodes in a cluster, and their settings.
 #[derive(Debug, Clone)]
 pub struct ClusterPlan {
-    story: String,
+    scenario: String,
     members: u64,
     spares: u64,
     settings: Vec<String>,
@@ -31,11 +31,11 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Plans `members` nodes that list each other. `story` is the name of the test.
+    /// Plans `members` nodes that list each other. `scenario` is the name of the test.
     #[must_use]
-    pub fn new(story: &str, members: u64) -> Self {
+    pub fn new(scenario: &str, members: u64) -> Self {
         Self {
-            story: story.to_owned(),
+            scenario: scenario.to_owned(),
             members,
             spares: 0,
             settings: Vec::new(),
@@ -172,7 +172,7 @@ impl Layout {
         let folder = plan.new_folder();
         let root_key = format!(
             "root-key-of-{}-0123456789abcdef0123456789abcdef",
-            plan.story
+            plan.scenario
         );
         write_secret(&folder.path().join("root.key"), &root_key);
         let binary = plan

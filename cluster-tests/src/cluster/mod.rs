@@ -29,7 +29,7 @@ use std::sync::Mutex;
 
 /// Settings under which nodes keep their leader and stay fresh beside a browser, which uses all
 /// processors for seconds.
-pub const PATIENT_SETTINGS: &str =
+pub const LONG_TIMEOUT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
 /// The nodes, their links, and the history of their clients.
@@ -43,8 +43,8 @@ pub struct TestCluster {
 impl TestCluster {
     /// Starts a cluster of `nodes` nodes, and waits until all are fresh.
     #[must_use]
-    pub fn formed(story: &str, nodes: u64) -> Self {
-        Self::formed_as(ClusterPlan::new(story, nodes))
+    pub fn formed(scenario: &str, nodes: u64) -> Self {
+        Self::formed_as(ClusterPlan::new(scenario, nodes))
     }
 
     /// Starts the nodes of `plan` that are not spares, and waits until all are fresh.

@@ -17,8 +17,8 @@ const CREATED: u16 = 201;
 /// How long a worker waits after a 503 or 504, or when no response came.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs `story` while `workers` users start sessions on all nodes, until `wanted` revocations are
-/// acknowledged. `story` can read the number of revocations so far. Returns the result of `story`
+/// Runs `scenario` while `workers` users start sessions on all nodes, until `wanted` revocations are
+/// acknowledged. `scenario` can read the number of revocations so far. Returns the result of `scenario`
 /// and the log indexes of the revocations. The feed may have more of them, because a start without
 /// an acknowledgement may have been done.
 ///
@@ -28,7 +28,7 @@ pub fn with_revocations<T>(
     cluster: &TestCluster,
     workers: u64,
     wanted: u64,
-    story: impl FnOnce(&AtomicU64) -> T,
+    scenario: impl FnOnce(&AtomicU64) -> T,
 ) -> (T, BTreeSet<u64>) {
     let nodes: Vec<SocketAddr> = (1..=3)
         .map(|id| cluster.api(id).parse().expect("an address"))
@@ -48,10 +48,10 @@ pub fn with_revocations<T>(
                 })
             })
             .collect();
-        let told = story(&so_far);
+        let received = scenario(&so_far);
         std::mem::forget(stop_after_a_panic);
         (
-            told,
+            received,
             running
                 .into_iter()
                 .flat_map(|it| it.join().expect("a worker does not fail"))

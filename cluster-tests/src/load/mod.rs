@@ -4,33 +4,33 @@ pub mod mill;
 pub mod tries;
 pub mod wire;
 
-use crate::chance::Chance;
 use crate::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
 use crate::cluster::TestCluster;
+use crate::rng::Rng;
 use crate::stored::{StoredClient, is_stored};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Runs `story` while `clients` clients use all `nodes`. Returns the result of `story`. Each client
+/// Runs `scenario` while `clients` clients use all `nodes`. Returns the result of `scenario`. Each client
 /// starts, authenticates and revokes its own sessions, and a third of its reads are strict. If the
 /// cluster has the `redis` listener, the client also stores sessions there, and uses them through both
 /// protocols. The cluster's history has the results.
 pub fn with_clients<T>(
     cluster: &TestCluster,
-    seed: &Chance,
+    seed: &Rng,
     clients: u64,
     nodes: &[u64],
-    story: impl FnOnce() -> T,
+    scenario: impl FnOnce() -> T,
 ) -> T {
     let work = |number, over: &AtomicBool| go_on(cluster, number, seed.branch(number), nodes, over);
-    beside(clients, work, story)
+    beside(clients, work, scenario)
 }
 
-/// Runs `story` while `threads` threads run `work`. Returns the result of `story`. Each thread gets
-/// its number, and a flag that is set when `story` is over.
+/// Runs `scenario` while `threads` threads run `work`. Returns the result of `scenario`. Each thread gets
+/// its number, and a flag that is set when `scenario` is over.
 pub fn beside<T>(
     threads: u64,
     work: impl Fn(u64, &AtomicBool) + Sync,
-    story: impl FnOnce() -> T,
+    scenario: impl FnOnce() -> T,
 ) -> T {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -39,9 +39,9 @@ pub fn beside<T>(
         for number in 0..threads {
             scope.spawn(move || work(number, over));
         }
-        let told = story();
+        let received = scenario();
         drop(end);
-        told
+        received
     })
 }
 
@@ -55,7 +55,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], over: &AtomicBool) {
+fn go_on(cluster: &TestCluster, number: u64, mut rng: Rng, nodes: &[u64], over: &AtomicBool) {
     // No story logs this user in, so the history has all of its starts.
     let user = format!("load-{number}");
     let (client, mut redis) = (
@@ -64,19 +64,19 @@ fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], 
     );
     let mut mine: Vec<StartedSession> = Vec::new();
     while !over.load(Ordering::SeqCst) {
-        let node = *chance.pick(nodes);
-        if mine.is_empty() || chance.percent(20) {
-            mine.extend(if cluster.has_redis() && chance.percent(60) {
+        let node = *rng.pick(nodes);
+        if mine.is_empty() || rng.percent(20) {
+            mine.extend(if cluster.has_redis() && rng.percent(60) {
                 redis.start(node, &user)
             } else {
                 client.start(node, &user).ok()
             });
         } else {
-            let session = chance.pick(&mine);
-            let is_answered = if is_stored(session) && chance.percent(70) {
-                use_stored(&mut redis, &mut chance, node, session)
+            let session = rng.pick(&mine);
+            let is_answered = if is_stored(session) && rng.percent(70) {
+                use_stored(&mut redis, &mut rng, node, session)
             } else {
-                use_by_http(&client, &mut chance, node, session)
+                use_by_http(&client, &mut rng, node, session)
             };
             if !is_answered {
                 crate::clock::park(std::time::Duration::from_millis(20));
@@ -94,15 +94,15 @@ fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], 
 /// Returns `false` after a read that the node could not answer.
 fn use_by_http(
     client: &RecordingClient,
-    chance: &mut Chance,
+    rng: &mut Rng,
     node: u64,
     session: &StartedSession,
 ) -> bool {
-    if chance.percent(20) {
+    if rng.percent(20) {
         drop(client.revoke(node, session));
         return true;
     }
-    let level = if chance.percent(33) {
+    let level = if rng.percent(33) {
         ReadLevel::Strict
     } else {
         ReadLevel::Local
@@ -116,11 +116,11 @@ fn use_by_http(
 /// The same for the value of a stored session.
 fn use_stored(
     client: &mut StoredClient<'_>,
-    chance: &mut Chance,
+    rng: &mut Rng,
     node: u64,
     session: &StartedSession,
 ) -> bool {
-    match chance.below(10) {
+    match rng.below(10) {
         0 => client.del(node, session),
         1..=3 => client.set(node, session),
         4 => client.put_data(node, session),

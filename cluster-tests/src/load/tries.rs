@@ -122,18 +122,18 @@ impl SharedSessions {
     }
 }
 
-/// Runs `story` while every reader presents the credentials of every wanted session repeatedly.
-/// Returns the result of `story`.
+/// Runs `scenario` while every reader presents the credentials of every wanted session repeatedly.
+/// Returns the result of `scenario`.
 pub fn with_readers<T>(
     readers: Vec<CredentialReader<'_>>,
     wanted: &SharedSessions,
-    story: impl FnOnce() -> T,
+    scenario: impl FnOnce() -> T,
 ) -> T {
     let read = |number, over: &AtomicBool| {
         let reader = usize::try_from(number).expect("few readers");
         go_on(&readers[reader], wanted, over);
     };
-    beside(readers.len() as u64, read, story)
+    beside(readers.len() as u64, read, scenario)
 }
 
 /// Waits until each of these readers has finished an attempt that began `time` from now, or later.

@@ -5,35 +5,29 @@
 //! 2. All are restarted. Every session is read with `strict`, and the history is checked: it has
 //!    every acknowledged write, in its order.
 
-use cluster_tests::chance::Chance;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load;
+use cluster_tests::rng::Rng;
 
 const WRITES: usize = 60;
 
 #[test]
 fn all_killed_and_restarted() {
-    let chance = Chance::of_this_run("all_killed");
+    let rng = Rng::of_this_run("all_killed");
     let cluster = TestCluster::formed_as(ClusterPlan::new("all_killed", 3).redis(&[]));
     for round in 1..=2 {
-        load::with_clients(
-            &cluster,
-            &chance.branch(round as u64),
-            4,
-            &[1, 2, 3],
-            || {
-                wait_for("enough acknowledged writes", || {
-                    (done(&cluster.recorder().lines()) >= WRITES * round).then_some(())
-                });
-                (1..=3).for_each(|node| cluster.kill(node));
-            },
-        );
+        load::with_clients(&cluster, &rng.branch(round as u64), 4, &[1, 2, 3], || {
+            wait_for("enough acknowledged writes", || {
+                (done(&cluster.recorder().lines()) >= WRITES * round).then_some(())
+            });
+            (1..=3).for_each(|node| cluster.kill(node));
+        });
         cluster.start_all();
         cluster.all_fresh();
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn done(lines: &[HistoryLine]) -> usize {

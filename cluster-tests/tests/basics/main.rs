@@ -23,17 +23,17 @@ fn revocation_reaches_every_node_and_verifier() {
     let cluster = TestCluster::formed("basics-revocation", 3);
     let client = cluster.client("application");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
-    let [revoked, active] = ["ada", "bob"].map(|user| client.start_surely(1, user));
+    let [revoked, active] = ["ada", "bob"].map(|user| client.start_with_retry(1, user));
     assert_active(&cluster, &revoked);
     wait_for_result(&verifier, &revoked, &Ok(()));
 
-    client.revoke_surely(2, &revoked);
+    client.revoke_with_retry(2, &revoked);
 
     assert_revoked(&cluster, &revoked);
     wait_for_result(&verifier, &revoked, &Err(Refused::Revoked));
     assert_active(&cluster, &active);
     wait_for_result(&verifier, &active, &Ok(()));
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -41,13 +41,13 @@ fn key_rotation_keeps_old_jwts_valid_on_every_node() {
     let cluster = TestCluster::formed("basics-rotation", 3);
     let client = cluster.client("application");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
-    let old = client.start_surely(1, "ada");
+    let old = client.start_with_retry(1, "ada");
 
     let force = json!({"force": true});
     let rotation = client.admin(2, "POST", "/admin/v1/keys/rotate", Some(&force));
     rotation.done("a key rotation");
 
-    let new = NODES.map(|node| client.start_surely(node, "bob"));
+    let new = NODES.map(|node| client.start_with_retry(node, "bob"));
     let new_key = kid_of(&new[0].jwt);
     assert_ne!(new_key, kid_of(&old.jwt));
     assert!(new.iter().all(|session| kid_of(&session.jwt) == new_key));
@@ -55,7 +55,7 @@ fn key_rotation_keeps_old_jwts_valid_on_every_node() {
         assert_active(&cluster, session);
         wait_for_result(&verifier, session, &Ok(()));
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -64,20 +64,20 @@ fn leader_failover_keeps_sessions_and_revocations() {
     let client = cluster.client("application");
     let old_leader = cluster.wait_leader();
     let [active, revoked_before, revoked_after] =
-        ["ada", "bob", "eve"].map(|user| client.start_surely(old_leader, user));
-    client.revoke_surely(old_leader, &revoked_before);
+        ["ada", "bob", "eve"].map(|user| client.start_with_retry(old_leader, user));
+    client.revoke_with_retry(old_leader, &revoked_before);
 
     cluster.kill(old_leader);
     let new_leader = cluster.all_fresh();
     assert_active(&cluster, &active);
     assert_revoked(&cluster, &revoked_before);
-    client.revoke_surely(new_leader, &revoked_after);
+    client.revoke_with_retry(new_leader, &revoked_after);
 
     cluster.start(old_leader);
     cluster.all_fresh();
     assert_active(&cluster, &active);
     assert_revoked(&cluster, &revoked_after);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]

@@ -18,7 +18,7 @@ fn start_anywhere_authenticate_anywhere() {
     let cluster = TestCluster::formed("start_anywhere", 3);
     let client = cluster.client("story");
     let start_and_check = |from: u64| {
-        let session = client.start_surely(from, "ada");
+        let session = client.start_with_retry(from, "ada");
         for node in (1..=3).map(|step| (from + step - 1) % 3 + 1) {
             for level in [ReadLevel::Local, ReadLevel::Strict] {
                 let seen = client.authenticate(node, &session, level);
@@ -66,5 +66,5 @@ fn start_anywhere_authenticate_anywhere() {
         keys[0].contains("\"kty\"") && keys.iter().all(|it| *it == keys[0]),
         "{keys:?}"
     );
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

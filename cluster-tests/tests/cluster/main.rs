@@ -2,7 +2,7 @@
 //! `scripts/test cluster`.
 //!
 //! Each file begins with the steps of its test. A test starts a new cluster, waits for conditions
-//! instead of sleeping, and usually ends with `facts::happy_end`, which checks the recorded history
+//! instead of sleeping, and usually ends with `facts::check_final_state`, which checks the recorded history
 //! and compares the state digests. A test that asserts an upper time bound belongs in `../timing`.
 
 #[allow(dead_code, reason = "each tier uses a different subset")]

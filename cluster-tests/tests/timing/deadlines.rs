@@ -79,7 +79,7 @@ fn form(name: &str, nodes: u64) -> TestCluster {
 
 #[track_caller]
 fn assert_confirmed_in_time(client: &RecordingClient, node: u64) {
-    let revoked = client.revoke_surely(node, &client.start_surely(node, "ada"));
+    let revoked = client.revoke_with_retry(node, &client.start_with_retry(node, "ada"));
     let elapsed_ms = (revoked.t1 - revoked.t0) / 1_000;
     assert!(
         elapsed_ms <= PRODUCTION_STALENESS_MS + SLACK_MS,

@@ -7,21 +7,21 @@
 //! 3. Every request that was sent before the signal got its response. (A connection that is opened
 //!    while the listener closes may be lost.)
 
-use cluster_tests::chance::Chance;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts;
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load;
+use cluster_tests::rng::Rng;
 use std::time::Duration;
 
 #[test]
 fn drain_ends_with_zero_in_time() {
-    let chance = Chance::of_this_run("drain");
+    let rng = Rng::of_this_run("drain");
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("drain", 3).production_timers().redis(&[]));
     let mut ends = Vec::new();
-    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
         for _ in 0..2 {
             let leader = cluster.wait_leader();
             let asked = now_us();
@@ -61,5 +61,5 @@ fn drain_ends_with_zero_in_time() {
         unknown.is_empty(),
         "what was asked before a node was told to end gets its answer: {unknown:#?}"
     );
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

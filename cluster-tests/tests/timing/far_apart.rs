@@ -57,7 +57,7 @@ fn far_nodes_keep_their_leader() {
     // So many entries that the next leader must search for the end of the other log.
     std::thread::scope(|scope| {
         for _ in 0..64 {
-            scope.spawn(|| cluster.client("crowd").start_surely(leader, "bob"));
+            scope.spawn(|| cluster.client("crowd").start_with_retry(leader, "bob"));
         }
     });
     for node in 1..=3 {
@@ -71,14 +71,14 @@ fn far_nodes_keep_their_leader() {
         statuses.all(|it| it.is_some_and(|it| it.term == term && it.node.fresh))
     });
 
-    let session = client.start_surely(leader, "eve");
+    let session = client.start_with_retry(leader, "eve");
     cluster.cut_off(leader);
     let new = cluster.fresh(&[1 + leader % 3, 1 + (leader + 1) % 3]);
-    client.revoke_surely(new, &session);
+    client.revoke_with_retry(new, &session);
     let read = client.authenticate(leader, &session, ReadLevel::Strict);
     assert!(!read.is_active(), "{read:?}");
     move_apart();
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
     cluster.heal();
     facts::finding_ends(&cluster, 1, "leader_change_too_slow");
 }
@@ -99,12 +99,12 @@ fn far_learner_serves_its_region() {
     cluster.start(4);
     cluster.all_fresh();
     let stream = cluster.follow_only(4, None);
-    let session = client.start_surely(4, "ada");
+    let session = client.start_with_retry(4, "ada");
     let read = || client.authenticate(4, &session, ReadLevel::Local);
     assert!(read().is_active());
 
     let confirming = cluster.client("far").everywhere();
-    let revocation = confirming.revoke_surely(1, &session);
+    let revocation = confirming.revoke_with_retry(1, &session);
     assert!(read().is_no("session_revoked"));
     stream.wait_index(revocation.index);
 
@@ -114,9 +114,9 @@ fn far_learner_serves_its_region() {
     let leader = cluster.wait_leader();
     cluster.cut_off(4);
     cluster.cut_off(1 + leader % 3);
-    cluster.client("near").start_surely(leader, "eve");
+    cluster.client("near").start_with_retry(leader, "eve");
     cluster.heal();
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// An application sends the commands of many pages of one session over one connection to node 4.

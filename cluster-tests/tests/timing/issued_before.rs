@@ -49,7 +49,7 @@ fn wide_revocation_makes_no_node_stale() {
         (400, "invalid_field".to_owned())
     );
     // The cutoff is the start of this session. All other sessions started earlier.
-    let kept = client.start_surely(leader, "kept");
+    let kept = client.start_with_retry(leader, "kept");
     let moment = text(
         &client
             .ask(
@@ -88,7 +88,7 @@ fn wide_revocation_makes_no_node_stale() {
             assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
         }
         // Once all endings are written, there are as many tombstones as there were sessions.
-        wait_until("the keeper has written every ending", || {
+        wait_until("maintenance has written every revocation", || {
             let tombstones = cluster.metric(leader, "curfew_sessions_tombstones");
             if tombstones >= SESSIONS as f64 {
                 Ok(())
@@ -102,8 +102,8 @@ fn wide_revocation_makes_no_node_stale() {
     assert_eq!(revoked.count, SESSIONS as u64);
     let index = revoked.index;
     feed.wait_index(index);
-    let told = feed.revocations();
-    let entry = told
+    let received = feed.revocations();
+    let entry = received
         .iter()
         .find(|it| it.index() == Some(index))
         .expect("the feed told it")
@@ -149,7 +149,7 @@ fn wide_revocation_makes_no_node_stale() {
             ("revoked".to_owned(), &json!(index))
         );
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn text(body: &Value, pointer: &str) -> String {
@@ -166,7 +166,10 @@ fn start_many(cluster: &TestCluster, client: &RecordingClient) -> Vec<StartedSes
             let numbers = (at..SESSIONS).step_by(STARTERS);
             numbers
                 .map(|number| {
-                    client.start_surely(1 + number as u64 % 3, &format!("user-{}", number % USERS))
+                    client.start_with_retry(
+                        1 + number as u64 % 3,
+                        &format!("user-{}", number % USERS),
+                    )
                 })
                 .collect()
         };

@@ -49,15 +49,15 @@ fn what_was_revoked_everywhere_is_accepted_nowhere() {
         ProxiedVerifier::ready(&cluster, 3),
     );
     let verifiers = [&well, &slow, &cut];
-    let first = client.start_surely(1, "first");
-    let victim = client.start_surely(2, "victim");
+    let first = client.start_with_retry(1, "first");
+    let victim = client.start_with_retry(2, "victim");
     let of_user: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "ada"))
+        .map(|node| client.start_with_retry(node, "ada"))
         .collect();
     let before: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, &format!("user-{node}")))
+        .map(|node| client.start_with_retry(node, &format!("user-{node}")))
         .collect();
-    let spared = client.start_surely(1, "spared");
+    let spared = client.start_with_retry(1, "spared");
     let moment = started_at(&client, &spared);
     let victims: Vec<StartedSession> = [&first, &victim]
         .into_iter()
@@ -130,7 +130,7 @@ fn what_was_revoked_everywhere_is_accepted_nowhere() {
         );
     }
     // This also checks G4: no request that began after a confirmation was accepted.
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Measures how long a confirmation may take: the largest `max_staleness` in force, the drift of
@@ -162,9 +162,9 @@ impl<'a> InTime<'a> {
         let beside = std::thread::spawn(move || {
             while !over.load(Ordering::SeqCst) {
                 let began = now_us();
-                let session = client.start_surely(node, "beside");
+                let session = client.start_with_retry(node, "beside");
                 worst_us.fetch_max(now_us() - began, Ordering::SeqCst);
-                let plain = client.revoke_surely(node, &session);
+                let plain = client.revoke_with_retry(node, &session);
                 worst_us.fetch_max(plain.t1 - plain.t0, Ordering::SeqCst);
             }
         });

@@ -15,12 +15,12 @@
 //! The earlier release is this program with an older peer protocol, or the program that the
 //! variable `CURFEW_EARLIER_BIN` names: a debug build of commit `70f2a7d`.
 
-use cluster_tests::chance::Chance;
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
+use cluster_tests::rng::Rng;
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,7 +34,7 @@ const EARLIER: u64 = 13;
 
 #[test]
 fn nodes_are_upgraded_one_by_one() {
-    let chance = Chance::of_this_run("rolling_upgrade");
+    let rng = Rng::of_this_run("rolling_upgrade");
     let cluster = TestCluster::planned(
         ClusterPlan::new("rolling_upgrade", 3)
             .production_timers()
@@ -115,7 +115,7 @@ fn nodes_are_upgraded_one_by_one() {
             }
         });
     };
-    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
         load::beside(1, starting, upgrade)
     });
     println!(
@@ -142,7 +142,7 @@ fn nodes_are_upgraded_one_by_one() {
     cluster.kill(4);
     as_this(4);
     cluster.start(4);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Starts one session after the other. Sends each start to one node after the other, until a node
@@ -150,7 +150,7 @@ fn nodes_are_upgraded_one_by_one() {
 fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
     let client = cluster
         .client("everywhere-known")
-        .patience(Duration::from_secs(4));
+        .time_limit(Duration::from_secs(4));
     while !over.load(Ordering::SeqCst) {
         let number = starts.fetch_add(1, Ordering::SeqCst);
         let key = format!("start-{number}");

@@ -10,8 +10,8 @@
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{AllScope, SigningKeyScope};
 use curfew_model::domain::{
-    ApiKeyId, ClusterId, Fingerprint, LogIndex, Moment, Position, RevocationScope, SessionId,
-    SessionScope, UserScope,
+    ApiKeyId, ClusterId, Fingerprint, LogIndex, Position, RevocationScope, SessionId, SessionScope,
+    Timestamp, UserScope,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ pub struct ExportPart {
     /// The last log position in this range.
     pub position: AsText<Position>,
     /// This range and the earlier ones contain everything that was acknowledged before this time.
-    pub until: AsText<Moment>,
+    pub until: AsText<Timestamp>,
     /// The revocations in log order, in the same format as in the feed but without timestamps and
     /// reasons.
     pub revocations: Vec<ExportedRevocation>,
@@ -110,7 +110,7 @@ pub struct EarlyEnd {
     /// The session ID.
     pub session_id: AsText<SessionId>,
     /// The latest time at which the session expires after a restore.
-    pub expires_at: AsText<Moment>,
+    pub expires_at: AsText<Timestamp>,
 }
 
 /// An existing API key.

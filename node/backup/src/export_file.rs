@@ -2,7 +2,7 @@
 
 use super::export::{ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{AuditHash, Moment, Position};
+use curfew_model::domain::{AuditHash, Position, Timestamp};
 use serde::de::DeserializeOwned;
 use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom, Write as _};
@@ -16,7 +16,7 @@ pub struct ExportFile {
     /// Everything up to this position is in the file.
     pub position: Position,
     /// The time of that position; `None` if the file has no part yet.
-    pub until: Option<Moment>,
+    pub until: Option<Timestamp>,
     api_keys: Option<Vec<ExistingApiKey>>,
     policy: Option<ExportedPolicy>,
 }
@@ -179,7 +179,7 @@ pub struct ExportLines<R> {
     /// The export contains everything up to this position, as far as it was read.
     pub position: Position,
     /// The time of that position.
-    pub until: Option<Moment>,
+    pub until: Option<Timestamp>,
 }
 
 impl<R: BufRead> ExportLines<R> {

@@ -1,6 +1,6 @@
 use super::*;
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, Moment, Position};
+use curfew_model::domain::{ClusterId, Position, Timestamp};
 use proptest::prelude::*;
 use std::fs;
 
@@ -15,7 +15,7 @@ fn part(after: u64, to: u64) -> ExportPart {
     ExportPart {
         after: AsText(position(after)),
         position: AsText(position(to)),
-        until: AsText(Moment(1_767_261_600_000 + to)),
+        until: AsText(Timestamp(1_767_261_600_000 + to)),
         revocations: vec![ExportedRevocation::All { rev_below: to }],
         sessions: Vec::new(),
         early_ends: Some(Vec::new()),

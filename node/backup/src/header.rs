@@ -5,7 +5,7 @@ use super::BackupError;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::secret::hex;
-use curfew_model::domain::{ClusterId, LogIndex, Moment, Position, decode_exact};
+use curfew_model::domain::{ClusterId, LogIndex, Position, Timestamp, decode_exact};
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 
@@ -30,7 +30,7 @@ pub struct BackupHeader {
     pub after: Option<LogIndex>,
     /// When it was made, by cluster time. In a part: all that was acknowledged before this time has
     /// an index up to `index`.
-    pub at: Moment,
+    pub at: Timestamp,
     /// Only in a scheduled backup: names the CA, the cluster secret and the format level of its time. It
     /// is only compared.
     pub made_with: Option<String>,
@@ -182,7 +182,7 @@ impl Object {
             cluster: self.cluster.parse().ok()?,
             index: self.index,
             after: self.after,
-            at: Moment(self.at_ms),
+            at: Timestamp(self.at_ms),
             made_with: self.made_with,
             release: self.release,
             content_bytes: self.content_bytes,

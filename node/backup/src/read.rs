@@ -200,8 +200,9 @@ impl<R: Read> EncryptedChunks<R> {
     }
 
     fn end(&mut self) -> Result<(), BackupError> {
-        let told = self.take::<HASH_BYTES>()?;
-        let is_right = verify_slices_are_equal(&told, self.hash.clone().finish().as_ref()).is_ok();
+        let reported = self.take::<HASH_BYTES>()?;
+        let is_right =
+            verify_slices_are_equal(&reported, self.hash.clone().finish().as_ref()).is_ok();
         let is_over = self.from.read(&mut [0])? == 0;
         if is_right && is_over {
             Ok(())

@@ -1,6 +1,6 @@
 use super::*;
 use curfew_crypto::secret::{ClusterSecret, SecretRing, hex};
-use curfew_model::domain::{ClusterId, Moment};
+use curfew_model::domain::{ClusterId, Timestamp};
 use proptest::prelude::*;
 use std::io::{self, Read as _};
 
@@ -14,7 +14,7 @@ fn header(protection: Protection) -> BackupHeader {
         made_with: None,
         cluster: ClusterId(0x7f3a_c210),
         index: 4711,
-        at: Moment(1_767_261_600_000),
+        at: Timestamp(1_767_261_600_000),
         release: "0.1.0".to_owned(),
         content_bytes: 3 * CHUNK_BYTES as u64,
         protection,

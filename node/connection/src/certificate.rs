@@ -1,6 +1,6 @@
 //! The certificate and private key of a listener.
 
-use curfew_model::domain::{Moment, Validity};
+use curfew_model::domain::{Timestamp, Validity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -77,7 +77,7 @@ impl Certificate {
 
     /// When the certificate expires, if that can be read.
     #[must_use]
-    pub fn expires_at(&self) -> Option<Moment> {
+    pub fn expires_at(&self) -> Option<Timestamp> {
         self.expires_at.map(moment_of)
     }
 
@@ -91,7 +91,7 @@ impl Certificate {
 
     /// Why clients refuse the certificate at `now`, or will soon; and what to do.
     #[must_use]
-    pub fn doubt(&self, now: Moment) -> Option<String> {
+    pub fn doubt(&self, now: Timestamp) -> Option<String> {
         let (from, end) = (
             self.valid_from.map(moment_of),
             self.expires_at.map(moment_of),
@@ -138,8 +138,8 @@ fn refusal(error: &Error) -> CertificateError {
     }
 }
 
-fn moment_of(unix_seconds: u64) -> Moment {
-    Moment(unix_seconds.saturating_mul(1_000))
+fn moment_of(unix_seconds: u64) -> Timestamp {
+    Timestamp(unix_seconds.saturating_mul(1_000))
 }
 
 /// From when and until when a certificate is valid. The library reports this only in the errors for

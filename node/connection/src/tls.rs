@@ -3,7 +3,7 @@
 use super::certificate::Certificate;
 use super::refusal::refuse;
 use arc_swap::ArcSwapOption;
-use curfew_model::domain::{FailedHandshakes, Moment};
+use curfew_model::domain::{FailedHandshakes, Timestamp};
 use curfew_platform::clock::{Clock, wait};
 use curfew_telemetry::names;
 use metrics::{counter, gauge};
@@ -101,7 +101,7 @@ impl HandshakeFailures {
         let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *failed = Some(FailedHandshakes {
             count: failed.as_ref().map_or(0, |it| it.count) + 1,
-            last_at: Moment(Clock::system().wall_ms()),
+            last_at: Timestamp(Clock::system().wall_ms()),
             last_error,
         });
     }
@@ -165,7 +165,7 @@ impl TlsServer {
     /// because each configuration has its own.
     fn show(&self, certificate: Certificate) {
         self.report_expiry(certificate.expires_at);
-        if let Some(doubt) = certificate.doubt(Moment(Clock::system().wall_ms())) {
+        if let Some(doubt) = certificate.doubt(Timestamp(Clock::system().wall_ms())) {
             tracing::warn!(target: LOG_TARGET, listener = self.listener, "the certificate {doubt}");
         }
         self.server.store(Some(certificate.server));

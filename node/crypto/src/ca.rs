@@ -3,9 +3,9 @@
 
 use crate::secret::{SecretRing, UnwrapError, hex};
 use aws_lc_rs::digest::{SHA256, digest};
-use curfew_model::domain::{Ca, CaFingerprint, CaRing, Moment, NodeId, OtherCa, Owner};
+use curfew_model::domain::{Ca, CaFingerprint, CaRing, NodeId, OtherCa, Owner, Timestamp};
 use curfew_platform::clock::WALL_FLOOR_MS;
-use curfew_platform::dice;
+use curfew_platform::random;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
@@ -22,7 +22,7 @@ const RENEWAL_AGE_MS: u64 = 30 * DAY_MS;
 /// How far the clock of a client may be behind that of a node, milliseconds.
 const BACKDATING_MS: u64 = DAY_MS;
 /// A CA is valid from here on, so that it survives a cluster time that is set back.
-const CA_VALID_FROM: Moment = Moment(WALL_FLOOR_MS - BACKDATING_MS);
+const CA_VALID_FROM: Timestamp = Timestamp(WALL_FLOOR_MS - BACKDATING_MS);
 
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -41,13 +41,13 @@ pub enum CaError {
 pub struct NodeCertificate {
     /// The private key, the certificate and its chain.
     pub pem: String,
-    issued_at: Moment,
+    issued_at: Timestamp,
 }
 
 impl NodeCertificate {
     /// Whether the node should replace it: it is old, or the clock was set back since.
     #[must_use]
-    pub fn is_due(&self, now: Moment) -> bool {
+    pub fn is_due(&self, now: Timestamp) -> bool {
         now.ms_since(self.issued_at) >= RENEWAL_AGE_MS
             || self.issued_at.ms_since(now) >= BACKDATING_MS / 2
     }
@@ -57,12 +57,12 @@ impl NodeCertificate {
 ///
 /// # Errors
 /// The ring lacks that secret.
-pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Moment) -> Result<Ca, CaError> {
+pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Timestamp) -> Result<Ca, CaError> {
     // Clients find an issuer by its name, so two CAs must not share one.
-    let name = format!("Curfew CA {}", hex(&dice::bytes::<4>()));
+    let name = format!("Curfew CA {}", hex(&random::bytes::<4>()));
     // A machine without a battery may show a time that is long past.
-    let begins_at = now.max(Moment(WALL_FLOOR_MS));
-    let expires_at = Moment(begins_at.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
+    let begins_at = now.max(Timestamp(WALL_FLOOR_MS));
+    let expires_at = Timestamp(begins_at.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
     let key = KeyPair::generate()?;
     let certificate = ca_params(&name, expires_at).self_signed(&key)?;
     let mut fingerprint = CaFingerprint::default();
@@ -74,7 +74,7 @@ pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Moment) -> Result<C
         pem: certificate.pem(),
         created_at: now,
         expires_at,
-        key: secrets.encrypt_under(&secret_id, &owner, key.serialized_der(), dice::bytes())?,
+        key: secrets.encrypt_under(&secret_id, &owner, key.serialized_der(), random::bytes())?,
         first_secret_id: secret_id,
     })
 }
@@ -107,9 +107,9 @@ pub fn issue(
     cas: &CaRing,
     node_id: NodeId,
     hosts: &[String],
-    now: Moment,
+    now: Timestamp,
 ) -> Result<NodeCertificate, CaError> {
-    let from = Moment(now.0.saturating_sub(BACKDATING_MS));
+    let from = Timestamp(now.0.saturating_sub(BACKDATING_MS));
     let until = now.plus_ms(CERTIFICATE_LIFE_MS).min(cas.signing.expires_at);
     let mut params = common_params(&format!("Curfew node {node_id}"), from.min(until), until);
     params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
@@ -131,7 +131,7 @@ fn issuer(secrets: &SecretRing, ca: &Ca) -> Result<Issuer<'static, KeyPair>, CaE
     Ok(Issuer::new(params, KeyPair::try_from(pkcs8)?))
 }
 
-fn ca_params(name: &str, expires_at: Moment) -> CertificateParams {
+fn ca_params(name: &str, expires_at: Timestamp) -> CertificateParams {
     let mut params = common_params(name, CA_VALID_FROM, expires_at);
     // A chain has at most one certificate between the CA and the node: the cross-signed one.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
@@ -139,8 +139,8 @@ fn ca_params(name: &str, expires_at: Moment) -> CertificateParams {
     params
 }
 
-fn common_params(name: &str, from: Moment, until: Moment) -> CertificateParams {
-    let time = |at: Moment| date_time_ymd(1970, 1, 1) + Duration::from_secs(at.unix_seconds());
+fn common_params(name: &str, from: Timestamp, until: Timestamp) -> CertificateParams {
+    let time = |at: Timestamp| date_time_ymd(1970, 1, 1) + Duration::from_secs(at.unix_seconds());
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

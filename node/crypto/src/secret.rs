@@ -10,7 +10,7 @@ use aws_lc_rs::{hkdf, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::{Owner, SealedSecret, TokenHash, WrappedSigningKey};
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -31,7 +31,7 @@ const LABEL_ID: &[u8] = b"curfew secret-id v1";
 /// in a shell, an editor or an environment file.
 #[must_use]
 pub fn new_text() -> String {
-    URL_SAFE_NO_PAD.encode(dice::bytes::<32>())
+    URL_SAFE_NO_PAD.encode(random::bytes::<32>())
 }
 
 /// Why the configured cluster secrets cannot be used.

@@ -17,7 +17,7 @@ use curfew_platform::clock::Clock;
 use curfew_platform::open_files::Shares;
 use curfew_service::node::Service;
 use curfew_service::provider::keys::keep_keys_fresh;
-use curfew_service::stored::walk_while_leading;
+use curfew_service::stored::reindex_while_leading;
 use curfew_service::webhooks::sender::send_while_leading;
 use curfew_telemetry::{Telemetry, names};
 use std::io;
@@ -138,7 +138,7 @@ impl HttpListeners {
         begin_metrics();
         let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
         health::tell_members(&node);
-        actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(reindex_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(sweep_responses(Arc::downgrade(&node)));

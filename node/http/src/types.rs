@@ -59,6 +59,6 @@ pub use crate::routes::sessions::input::StartRequest;
 pub use crate::routes::sessions::read::SessionPage;
 pub use crate::routes::sessions::shape::{RevokedShape, SessionAnswer};
 pub use crate::routes::sessions::store_report::StoreReport;
-pub use curfew_consensus::feed::{Pulse, RevocationData, RevocationShape};
+pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationShape};
 pub use curfew_service::error::document::ProblemDocument;
 pub use curfew_service::json::{DateTime, Nothing};

@@ -6,6 +6,6 @@
 #![forbid(unsafe_code)]
 
 pub mod clock;
-pub mod dice;
 pub mod faults;
 pub mod open_files;
+pub mod random;

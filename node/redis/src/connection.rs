@@ -8,7 +8,7 @@ use super::metrics;
 use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
 use super::socket::{AcceptedClient, RespService};
-use super::together::Together;
+use super::together::CommandBatch;
 use bytes::BytesMut;
 use curfew_connection::awake::earliest_arrival;
 use curfew_connection::connections::InRequest;
@@ -169,7 +169,7 @@ impl RedisService {
         answers: &mut BytesMut,
     ) -> io::Result<Result<(), ConnectionEnd>> {
         // While this exists, the connection is not idle. One without a valid API key always is.
-        let (mut in_request, mut together) = (None, Together::default());
+        let (mut in_request, mut together) = (None, CommandBatch::default());
         let mut sent = self.clock.boot();
         loop {
             if client.is_known() && in_request.is_none() {

@@ -17,9 +17,9 @@ pub(crate) struct WaitingCommand {
 
 /// Commands whose order does not matter.
 #[derive(Default)]
-pub(crate) struct Together(Vec<WaitingCommand>);
+pub(crate) struct CommandBatch(Vec<WaitingCommand>);
 
-impl Together {
+impl CommandBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

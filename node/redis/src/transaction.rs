@@ -10,7 +10,7 @@ use super::commands::values;
 use super::error::{CommandError, CommandResult};
 use super::reply::Reply;
 use super::request::{KeptWords, Words};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
 
 /// How much memory a transaction's commands may use in addition to one value.
@@ -118,7 +118,7 @@ impl QueuedTransaction {
 fn lifetime_of_both(
     first: &QueuedCommand,
     second: &QueuedCommand,
-    now: Moment,
+    now: Timestamp,
 ) -> Option<Lifetime> {
     let (set, expiry) = (first.words.words(), second.words.words());
     let is_plain = first.command.name == "SET" && set.len() == 3 && expiry.len() == 3;

@@ -4,7 +4,7 @@ use super::arrival::Arrival;
 use super::audit::AuditNote;
 use super::caller::Caller;
 use super::node::Service;
-use curfew_model::domain::{Idempotency, Moment};
+use curfew_model::domain::{Idempotency, Timestamp};
 use curfew_state::State;
 use std::sync::{Arc, RwLockReadGuard};
 
@@ -26,7 +26,7 @@ impl<'a> ServiceCall<'a> {
     }
 
     /// Cluster time.
-    pub fn now(self) -> Moment {
+    pub fn now(self) -> Timestamp {
         self.service.cluster.now()
     }
 }

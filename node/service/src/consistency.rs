@@ -5,7 +5,7 @@ use super::call::ServiceCall;
 use crate::error::Problem;
 use curfew_consensus::propose::NotDone;
 use curfew_consensus::raft::BarrierError;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
 use curfew_state::State;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl ReadConsistency {
     ///
     /// # Errors
     /// As [`Self::ready`].
-    async fn known(self, call: ServiceCall<'_>) -> Result<(Moment, bool), Problem> {
+    async fn known(self, call: ServiceCall<'_>) -> Result<(Timestamp, bool), Problem> {
         let all = match self {
             Self::Local => false,
             Self::Strict => call
@@ -79,7 +79,7 @@ impl ReadConsistency {
     /// [`NodeStale`](crate::error::Kind::NodeStale) when the level cannot be guaranteed;
     /// [`ApiKeyInvalid`](crate::error::Kind::ApiKeyInvalid) when the caller's key was revoked
     /// in the meantime.
-    pub async fn ready(self, call: ServiceCall<'_>) -> Result<Moment, Problem> {
+    pub async fn ready(self, call: ServiceCall<'_>) -> Result<Timestamp, Problem> {
         self.known(call).await.map(|(now, _)| now)
     }
 
@@ -91,7 +91,7 @@ impl ReadConsistency {
     pub async fn decide<T>(
         self,
         call: ServiceCall<'_>,
-        decide: impl Fn(&State, Moment) -> Result<T, Problem>,
+        decide: impl Fn(&State, Timestamp) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
         let (now, all) = self.known(call).await?;
         let decided = decide(&call.service.cluster.view().read(), now);

@@ -10,7 +10,7 @@ use crate::error::{Kind, Problem};
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::command::{Command, Selector, Start};
 use curfew_model::domain::{CONSOLE_CLIENT_ID, ROOT_KEY_NAME};
-use curfew_platform::dice;
+use curfew_platform::random;
 
 /// The user id of a console's session is this and the id of the API key, or `root`.
 const USER_PREFIX: &str = "console:";
@@ -75,11 +75,11 @@ impl ServiceCall<'_> {
     pub async fn open_console(self) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::AdminRead)?;
         let key = self.caller.presented.ok_or_else(signed_out)?;
-        let token = SessionToken::standing_for(dice::bytes(), &key);
+        let token = SessionToken::standing_for(random::bytes(), &key);
         let policy = self.state().policy().clone();
         let signed_in = self.caller.api_key().map(|key| key.id.to_string());
         let start = Start {
-            session_id: dice::session_id(),
+            session_id: random::session_id(),
             token: token.hash(),
             user_id: Some(format!(
                 "{USER_PREFIX}{}",

@@ -15,7 +15,9 @@ use crate::json::is_jwt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::tokens::{SessionToken, VerifiedJwt};
-use curfew_model::domain::{Acr, Factor, Moment, Policy, SESSION_TOKEN_PREFIX, Session, TokenHash};
+use curfew_model::domain::{
+    Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, Timestamp, TokenHash,
+};
 use curfew_state::State;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -94,10 +96,10 @@ pub enum VerifiedCredential {
 impl VerifiedCredential {
     /// Until when the credential is valid, if its session stays active. A session token is valid as
     /// long as its session.
-    pub(crate) fn good_until(&self) -> Moment {
+    pub(crate) fn good_until(&self) -> Timestamp {
         match self {
-            Self::Token(_) => Moment(u64::MAX),
-            Self::Jwt(verified) => Moment(verified.expires_at.saturating_mul(1_000)),
+            Self::Token(_) => Timestamp(u64::MAX),
+            Self::Jwt(verified) => Timestamp(verified.expires_at.saturating_mul(1_000)),
         }
     }
 
@@ -153,7 +155,7 @@ fn decide(
     is_own: impl Fn(&Session) -> bool,
     presented: &VerifiedCredential,
     step_up: &StepUp,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<AcceptedSession, Problem> {
     if let VerifiedCredential::Jwt(verified) = presented
         && !state.keyring().verifies(&verified.kid)
@@ -176,19 +178,19 @@ fn decide(
             _ => unknown(),
         })?;
     let found = FoundSession::new(state, session, now);
-    judge_all(&found, state.policy(), presented, step_up, now)?;
+    evaluate_all(&found, state.policy(), presented, step_up, now)?;
     Ok(AcceptedSession {
         session: found.session,
         at: now,
     })
 }
 
-fn judge_all(
+fn evaluate_all(
     found: &FoundSession,
     policy: &Policy,
     presented: &VerifiedCredential,
     step_up: &StepUp,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<(), Problem> {
     let session = &found.session;
     if let VerifiedCredential::Jwt(verified) = presented {
@@ -222,7 +224,7 @@ pub(crate) fn must_speak_of(verified: &VerifiedJwt, session: &Session) -> Result
 pub struct AcceptedSession {
     pub session: Arc<Session>,
     /// When it was found active.
-    pub at: Moment,
+    pub at: Timestamp,
 }
 
 /// Finds the active session of a credential. An expired JWT is refused: this is for routes that
@@ -278,7 +280,7 @@ pub fn must_be_exchangeable(
     exp: u64,
     session: &Session,
     policy: &Policy,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<(), Problem> {
     let Some(window_ms) = policy.exchange_window_ms(session.idle_timeout_ms) else {
         return Ok(());
@@ -289,7 +291,7 @@ pub fn must_be_exchangeable(
     }
     let detail = format!(
         "the JWT expired at {}, and could be exchanged for {} s after that; send the session token instead",
-        Moment(exp.saturating_mul(1000)),
+        Timestamp(exp.saturating_mul(1000)),
         window_ms / 1000
     );
     Err(Problem::new(Kind::JwtTooOld, detail))
@@ -303,7 +305,7 @@ pub(crate) fn must_satisfy(
     step_up: &StepUp,
     factors: &[Factor],
     policy: &Policy,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<(), Problem> {
     if let Some(required) = step_up.required_acr {
         let reached = policy.acr.level(factors);
@@ -401,23 +403,23 @@ mod tests {
             required_acr: Some(Acr::Aal3),
             ..StepUp::default()
         };
-        let late = Moment(302_000 + 600_000);
-        let judged = |status: SessionStatus, presented: &VerifiedCredential| {
+        let late = Timestamp(302_000 + 600_000);
+        let evaluated = |status: SessionStatus, presented: &VerifiedCredential| {
             let found = FoundSession {
                 session: Arc::new(session()),
                 status,
             };
-            judge_all(&found, &Policy::default(), presented, &step_up, late)
+            evaluate_all(&found, &Policy::default(), presented, &step_up, late)
                 .expect_err("refused")
                 .kind()
         };
         let past = || SessionStatus::Expired(session().deadline());
         let other = VerifiedCredential::Jwt(jwt(Claims { rev: 8, ..claims() }, true));
-        assert_eq!(judged(past(), &other), Kind::TokenInvalid);
-        assert_eq!(judged(past(), &expired), Kind::SessionExpired);
-        assert_eq!(judged(SessionStatus::Active, &expired), Kind::JwtTooOld);
+        assert_eq!(evaluated(past(), &other), Kind::TokenInvalid);
+        assert_eq!(evaluated(past(), &expired), Kind::SessionExpired);
+        assert_eq!(evaluated(SessionStatus::Active, &expired), Kind::JwtTooOld);
         assert_eq!(
-            judged(
+            evaluated(
                 SessionStatus::Active,
                 &VerifiedCredential::Jwt(jwt(claims(), false))
             ),
@@ -429,7 +431,7 @@ mod tests {
     fn each_ending_has_its_error() {
         let kind = |cause| {
             must_be_active(&SessionStatus::Ended(Ending {
-                at: Moment(0),
+                at: Timestamp(0),
                 index: 1,
                 cause,
             }))
@@ -455,7 +457,7 @@ mod tests {
             Kind::SessionExpired
         );
         let past = SessionStatus::Expired(SessionDeadline {
-            at: Moment(0),
+            at: Timestamp(0),
             idle: false,
         });
         assert_eq!(
@@ -473,7 +475,7 @@ mod tests {
                     refresh_by_expired_jwt: mode,
                     ..Policy::default()
                 };
-                must_be_exchangeable(10, &session(), &policy, Moment(second * 1000)).is_ok()
+                must_be_exchangeable(10, &session(), &policy, Timestamp(second * 1000)).is_ok()
             })
         };
         assert_eq!(last(RefreshByExpiredJwt::Off(())), Some(9));
@@ -484,11 +486,11 @@ mod tests {
             idle_timeout_ms: None,
             ..session()
         };
-        let too_old = must_be_exchangeable(10, &hour, &Policy::default(), Moment(3_610_000))
+        let too_old = must_be_exchangeable(10, &hour, &Policy::default(), Timestamp(3_610_000))
             .expect_err("an hour later");
         assert_eq!(too_old.kind(), Kind::JwtTooOld);
         assert!(
-            must_be_exchangeable(u64::MAX, &hour, &Policy::default(), Moment(u64::MAX)).is_err(),
+            must_be_exchangeable(u64::MAX, &hour, &Policy::default(), Timestamp(u64::MAX)).is_err(),
             "no overflow"
         );
     }
@@ -499,16 +501,16 @@ mod tests {
         let two = vec![
             Factor {
                 method: "pwd".to_owned(),
-                at: Moment(1_000),
+                at: Timestamp(1_000),
             },
             Factor {
                 method: "otp".to_owned(),
-                at: Moment(61_000),
+                at: Timestamp(61_000),
             },
         ];
         let none = Vec::new();
         let ok = |step_up: StepUp, factors: &Vec<Factor>, now| {
-            must_satisfy(&step_up, factors, &policy, Moment(now)).is_ok()
+            must_satisfy(&step_up, factors, &policy, Timestamp(now)).is_ok()
         };
         let acr = |acr| StepUp {
             required_acr: Some(acr),
@@ -535,7 +537,7 @@ mod tests {
             max_factor_age_seconds: Some(60),
         };
         assert_eq!(
-            must_satisfy(&step_up, &none, &policy, Moment(0))
+            must_satisfy(&step_up, &none, &policy, Timestamp(0))
                 .expect_err("lacking")
                 .kind(),
             Kind::Reauthenticate

@@ -7,7 +7,7 @@ use crate::error::{Kind, Problem};
 use crate::json::printable;
 use curfew_crypto::tokens;
 use curfew_model::domain::{
-    LogIndex, Moment, Session, SessionId, SessionStatus, TokenHash, UserGroup,
+    LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash, UserGroup,
 };
 use curfew_state::State;
 use std::cmp::Reverse;
@@ -26,7 +26,7 @@ pub struct FoundSession {
 
 impl FoundSession {
     /// Reads the status from the state: a wide revocation ends a session before its record says so.
-    pub fn new(state: &State, session: Arc<Session>, now: Moment) -> Self {
+    pub fn new(state: &State, session: Arc<Session>, now: Timestamp) -> Self {
         let status = state.session_status(&session, now);
         Self { session, status }
     }
@@ -47,7 +47,7 @@ impl ServiceCall<'_> {
         self,
         state: &State,
         id: SessionId,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<FoundSession, Problem> {
         self.caller.need(ApiScope::SessionsRead)?;
         self.own_by_id(state, id, now)
@@ -58,7 +58,7 @@ impl ServiceCall<'_> {
         self,
         state: &State,
         id: SessionId,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<FoundSession, Problem> {
         let session = state.session(&id).ok_or_else(|| unknown(id))?;
         if self.caller.may_act_on(Access::Sessions, &session) {
@@ -76,7 +76,7 @@ impl ServiceCall<'_> {
         self,
         state: &State,
         token: &TokenHash,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<FoundSession, Problem> {
         self.caller.need(ApiScope::SessionsRead)?;
         let session = state
@@ -96,7 +96,7 @@ impl ServiceCall<'_> {
         state: &State,
         (user_id, active_only): (&str, bool),
         (limit, mut after): (usize, Option<LogIndex>),
-        now: Moment,
+        now: Timestamp,
     ) -> Result<FoundPage, Problem> {
         self.caller.need(ApiScope::SessionsRead)?;
         let (mut sessions, slice) = (Vec::new(), limit + 1);
@@ -134,7 +134,7 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// When the calling session has ended.
-    pub fn devices(self, state: &State, now: Moment) -> Result<Vec<Arc<Session>>, Problem> {
+    pub fn devices(self, state: &State, now: Timestamp) -> Result<Vec<Arc<Session>>, Problem> {
         let own = self.calling_session(state, now)?;
         let mut found = state.newest_sessions_of_user(own.user(), now, VISITED_MAX);
         found.retain(|it| it.id != own.id && self.caller.may_act_on(Access::Sessions, it));
@@ -169,7 +169,7 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// If the session has ended since the call was admitted, or the caller is not a user.
-    pub fn calling_session(self, state: &State, now: Moment) -> Result<Arc<Session>, Problem> {
+    pub fn calling_session(self, state: &State, now: Timestamp) -> Result<Arc<Session>, Problem> {
         match (&self.caller.who, &self.caller.token) {
             (Who::User(..), Some(token)) => super::identify::user_session(state, token, now),
             _ => Err(Problem::new(

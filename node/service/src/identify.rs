@@ -11,7 +11,7 @@ use crate::error::{Kind, Problem, problems};
 use curfew_consensus::raft::BarrierError;
 use curfew_crypto::tokens;
 use curfew_model::domain::{
-    ApiKey, ApiKeyStatus, Moment, SecretHash, Session, SessionStatus, TokenHash,
+    ApiKey, ApiKeyStatus, SecretHash, Session, SessionStatus, Timestamp, TokenHash,
 };
 use curfew_state::State;
 use std::sync::Arc;
@@ -134,7 +134,7 @@ pub(crate) fn signed_out() -> Problem {
 pub(crate) fn user_session(
     state: &State,
     token: &TokenHash,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Arc<Session>, Problem> {
     let session = state
         .session_by_token(token)
@@ -194,7 +194,7 @@ impl ApiKeyLookup {
         let now = if self.is_timed() {
             service.cluster.now()
         } else {
-            Moment::default()
+            Timestamp::default()
         };
         let caller = self
             .identify(hash, now)
@@ -215,7 +215,7 @@ impl ApiKeyLookup {
     /// # Errors
     /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] on a node without a cluster, which knows
     /// only the root key of its settings.
-    fn identify(self, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
+    fn identify(self, hash: &SecretHash, now: Timestamp) -> Result<Caller, Problem> {
         let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
         if self.is_root(hash) {
             return Ok(Caller {
@@ -246,7 +246,7 @@ impl ApiKeyLookup {
     }
 }
 
-fn caller_if_valid(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
+fn caller_if_valid(key: Arc<ApiKey>, hash: &SecretHash, now: Timestamp) -> Result<Caller, Problem> {
     let detail = match key.status(hash, now) {
         ApiKeyStatus::Good => {
             return Ok(Caller {

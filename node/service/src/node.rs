@@ -77,7 +77,7 @@ pub struct ProviderLimits {
     /// Logouts that wait for their commit.
     pub(crate) proven: Semaphore,
     /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
-    pub(crate) told: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
+    pub(crate) reported: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
     /// A minute since the boot, and how many unverified logouts of each provider the node gave up in it.
     pub(crate) given_up: Mutex<(u64, BTreeMap<String, u32>)>,
     /// Each logout that is not done holds a read lock.
@@ -88,7 +88,7 @@ impl Default for ProviderLimits {
     fn default() -> Self {
         Self {
             proven: Semaphore::new(10_000),
-            told: Mutex::default(),
+            reported: Mutex::default(),
             given_up: Mutex::default(),
             unfinished: RwLock::default(),
         }

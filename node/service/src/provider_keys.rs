@@ -223,7 +223,7 @@ impl<'a> SignatureCheck<'a> {
         }
     }
 
-    pub(crate) fn judge(&mut self, set: &KeySet) -> Signature {
+    pub(crate) fn evaluate(&mut self, set: &KeySet) -> Signature {
         let known = lock(&set.known).clone();
         let Some((keys, fetched)) = known.keys else {
             return Signature::Unknown;

@@ -8,7 +8,7 @@
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::command::{Reseal, Resealed};
 use curfew_model::domain::EncryptedKind;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::{Encrypted, EncryptedSlice, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -104,7 +104,7 @@ pub fn next_command(
         Some(Resealed {
             place: value.place,
             old_nonce: old.nonce,
-            sealed: ring.encrypt(&value.owner, &bytes, dice::bytes()),
+            sealed: ring.encrypt(&value.owner, &bytes, random::bytes()),
         })
     };
     loop {

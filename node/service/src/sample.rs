@@ -1,6 +1,6 @@
 //! A session for the tests of this crate and of `curfew-http`.
 
-use curfew_model::domain::{Factor, Moment, Session, SessionId, TokenHash};
+use curfew_model::domain::{Factor, Session, SessionId, Timestamp, TokenHash};
 
 /// Started at 1 s, with a lifetime of one hour and an idle timeout of ten
 /// minutes.
@@ -11,15 +11,15 @@ pub(crate) fn session() -> Session {
         user_id: Some("user-123".to_owned()),
         token: TokenHash([2; 32]),
         client_id: "root".to_owned(),
-        started_at: Moment(1_000),
-        last_seen_at: Moment(2_000),
-        expires_at: Moment(3_601_000),
+        started_at: Timestamp(1_000),
+        last_seen_at: Timestamp(2_000),
+        expires_at: Timestamp(3_601_000),
         idle_timeout_ms: Some(600_000),
         attributes: r#"{"ip_address":"203.0.113.9"}"#.to_owned(),
         claims: r#"{"role":"admin"}"#.to_owned(),
         factors: vec![Factor {
             method: "pwd".to_owned(),
-            at: Moment(500),
+            at: Timestamp(500),
         }],
         audience: vec!["billing".to_owned()],
         version: 1,

@@ -8,8 +8,8 @@ use crate::error::{Kind, Problem, problems};
 use curfew_consensus::propose::{Done, NotDone, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPlace, Confirmable};
 use curfew_model::command::{Command, Outcome, Replayed, Revoke, Selector};
-use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment, SessionStatus};
-use curfew_platform::dice;
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, SessionStatus, Timestamp};
+use curfew_platform::random;
 use curfew_state::{IdempotentEnding, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 
@@ -24,7 +24,7 @@ const STORED_WAIT_MAX_MS: u64 = 2_000;
 /// # Errors
 /// When the command was not applied, or its outcome is unknown.
 pub async fn propose_as_node(cluster: &Cluster, command: Command) -> Result<Done, ProposeError> {
-    cluster.propose(dice::command_id(), command).await
+    cluster.propose(random::command_id(), command).await
 }
 
 impl ServiceCall<'_> {
@@ -41,7 +41,7 @@ impl ServiceCall<'_> {
         let id = match &command {
             Command::Start(start) => CommandId(start.session_id.0),
             Command::StoreSession(put) => CommandId(put.session_id.0),
-            _ => dice::command_id(),
+            _ => random::command_id(),
         };
         let is_start = matches!(command, Command::Start(_) | Command::StoreSession(_));
         let is_end = matches!(command, Command::Revoke(_) | Command::EndStoredSession(_));
@@ -143,7 +143,7 @@ impl ServiceCall<'_> {
         let seal = |shown| {
             self.service
                 .secrets
-                .seal(&scope, &body, shown, dice::bytes())
+                .seal(&scope, &body, shown, random::bytes())
         };
         Some(Idempotency {
             scope,
@@ -238,7 +238,7 @@ pub struct AppliedWrite {
     /// How many sessions the write ended, or the number that was passed to [`ServiceCall::note`].
     pub count: Option<u64>,
     /// The time from which a JWT in the response counts its lifetime.
-    pub now: Moment,
+    pub now: Timestamp,
     /// Whether an earlier request made the write, so that this response is a replay.
     pub is_repeated: bool,
     pub session: Option<FoundSession>,
@@ -254,7 +254,7 @@ impl AppliedWrite {
             index,
             first_index: None,
             count: None,
-            now: Moment::default(),
+            now: Timestamp::default(),
             is_repeated: false,
             session: None,
             shown: None,
@@ -283,7 +283,7 @@ impl AppliedWrite {
                     session,
                     status: SessionStatus::Active,
                 },
-                Moment::default(),
+                Timestamp::default(),
             )),
             Outcome::Refused(refusal) => Err(problems::refused(refusal).mark_final()),
             Outcome::Replayed(_) => Err(problems::done_before()),
@@ -292,7 +292,7 @@ impl AppliedWrite {
 
     /// Adds the session that was written, and the time from which a JWT in the response counts its
     /// lifetime.
-    pub(crate) fn with_session(self, session: FoundSession, now: Moment) -> Self {
+    pub(crate) fn with_session(self, session: FoundSession, now: Timestamp) -> Self {
         Self {
             session: Some(session),
             now,

@@ -11,7 +11,7 @@ use super::terminal::show;
 use curfew_backup::{self as backup, BackupError, BackupHeader, Protection};
 use curfew_crypto::secret::hex;
 use curfew_http::types::{BackupRequest, StoredRequest};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_server::boot::{
     BackupFiles, BootError, Exported, count_encrypted, end_by_parts, read_backup,
@@ -196,7 +196,7 @@ fn check(
     let checked = read.and_then(|(mut state, secrets)| {
         let encrypted = count_encrypted(&secrets, &state)?;
         if let Some(place) = &place {
-            let now = Moment(Clock::system().wall_ms());
+            let now = Timestamp(Clock::system().wall_ms());
             let ended = end_by_parts(&mut state, &header, (&files, place), &secrets, now)?;
             facts.push((
                 "logouts_until",

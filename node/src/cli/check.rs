@@ -5,7 +5,7 @@ use super::args::{ConfigArgs, ConfigVerb};
 use super::error::CliError;
 use super::terminal::show;
 use curfew_connection::tls::{IssuedCertificate, ListenerTls};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_server::boot::check_backup_directory;
 use curfew_server::config::TlsOfListeners;
@@ -34,7 +34,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     for warning in secrets.warnings.iter().chain(&secrets.root_key_doubt) {
         console.note(&format!("warning: {warning}"));
     }
-    let now = Moment(Clock::system().wall_ms());
+    let now = Timestamp(Clock::system().wall_ms());
     for (section, tls) in [
         ("api", &certificates.api),
         ("admin", &certificates.admin),

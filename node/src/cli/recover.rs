@@ -8,7 +8,7 @@ use super::interrupt::{self, HangUp};
 use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
 use super::terminal::{ask, show};
 use curfew_model::command::PeriodicTask;
-use curfew_model::domain::{LogIndex, Moment, NodeId};
+use curfew_model::domain::{LogIndex, NodeId, Timestamp};
 use curfew_platform::clock::{Clock, WALL_FLOOR_MS, wait};
 use curfew_server::boot::{
     self, BootError, ClockRequest, DroppedEntries, RECOVER_CLOCK_FILE, RecoverClockRequest,
@@ -57,7 +57,7 @@ fn recover_clock(
     }
     curfew_store::check_owner(data_dir).map_err(BootError::from)?;
     if wall_ms < WALL_FLOOR_MS {
-        let wall = Moment(wall_ms);
+        let wall = Timestamp(wall_ms);
         return Err(CliError::Failed(format!(
             "this machine's clock shows {wall}, which is before this release was built: correct the clock first"
         )));
@@ -72,7 +72,7 @@ fn recover_clock(
             "This sets cluster time back to this machine's clock, {}.\n\
              It revokes EVERY session and withdraws every signing key, so all users must log in \
              again.",
-            Moment(wall_ms)
+            Timestamp(wall_ms)
         );
         ask::confirm(console, &what)?;
     }

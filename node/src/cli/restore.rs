@@ -8,7 +8,7 @@ use super::files;
 use super::newest_backup::{OpenedBackup, open_newest};
 use super::terminal::ask;
 use super::terminal::show::clean;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_server::boot::restore;
 use curfew_server::boot::{
@@ -73,7 +73,7 @@ fn run_as_owner(
     }
     let passphrase = args.passphrase.for_backup(console, &header)?;
     let mut state = read_backup(&found, &file, backup, passphrase.as_deref())?;
-    let now = Moment(Clock::system().wall_ms());
+    let now = Timestamp(Clock::system().wall_ms());
     let kept = match args.revocations.as_ref().or(place.as_ref()) {
         _ if args.accept_resurrection => KeptState::Everything,
         None => KeptState::Nothing,

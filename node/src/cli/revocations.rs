@@ -9,8 +9,8 @@ use super::client::target::ListenerUrl;
 use super::error::CliError;
 use super::terminal::show::{clean, word};
 use curfew_backup::{ExportError, ExportFile, ExportPart};
-use curfew_http::types::{Pulse, RevocationData, RevocationShape};
-use curfew_model::domain::{Moment, Position};
+use curfew_http::types::{FreshnessFields, RevocationData, RevocationShape};
+use curfew_model::domain::{Position, Timestamp};
 use curfew_platform::clock::wait;
 use curfew_server::boot::BackupFiles;
 use curfew_service::error::Kind;
@@ -199,7 +199,7 @@ impl RevocationPrinter {
             // `hello` is ignored: on a resumed stream, its `fresh` is true only when there are no
             // missed revocations to send.
             "heartbeat" => {
-                self.freshness(console, read_json::<Pulse>(event.data)?.fresh);
+                self.freshness(console, read_json::<FreshnessFields>(event.data)?.fresh);
                 Ok(())
             }
             _ => Ok(()),
@@ -365,7 +365,7 @@ impl ExportSources {
         &mut self,
         console: &mut Console<'_>,
         after: Option<Position>,
-        until: Option<Moment>,
+        until: Option<Timestamp>,
     ) -> Result<ExportPart, CliError> {
         let after = after
             .map(|after| format!("?after={after}"))

@@ -3,7 +3,7 @@
 use super::terminal::console::Input;
 use super::*;
 use curfew_backup::{BackupHeader, BackupKey, Protection};
-use curfew_model::domain::{ClusterId, InvitationId, Moment};
+use curfew_model::domain::{ClusterId, InvitationId, Timestamp};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -952,10 +952,10 @@ fn removal_asks_at_a_terminal() {
 #[test]
 fn feed_is_followed_across_nodes_without_a_gap() {
     let beat = |fresh: bool| {
-        let pulse = json!({"index": 6, "fresh": fresh, "staleness_ms": 1, "max_staleness_ms": 2000, "boot": "b", "t_ms": 1, "now": AT});
-        format!("event: heartbeat\ndata: {pulse}\n\n")
+        let freshness_fields = json!({"index": 6, "fresh": fresh, "staleness_ms": 1, "max_staleness_ms": 2000, "boot": "b", "t_ms": 1, "now": AT});
+        format!("event: heartbeat\ndata: {freshness_fields}\n\n")
     };
-    let told = |index: u64, scopes: &[Value]| {
+    let reported = |index: u64, scopes: &[Value]| {
         let whole = |scope: &Value| {
             with(
                 json!({"index": index, "at": AT, "until": AT}),
@@ -966,13 +966,13 @@ fn feed_is_followed_across_nodes_without_a_gap() {
             json!({"index": index, "revocations": scopes.iter().map(whole).collect::<Vec<_>>()});
         format!("id: 7f3ac210.{index}\nevent: revocation\ndata: {data}\n\n")
     };
-    let one = told(
+    let one = reported(
         5,
         &[
             json!({"scope": "session", "session_id": SESSION_ID, "user_id": "u", "reason": "logout"}),
         ],
     );
-    let two = told(
+    let two = reported(
         6,
         &[
             json!({"scope": "user", "user_id": "v", "rev_below": 6}),
@@ -1810,7 +1810,7 @@ fn incomplete_backup_is_not_saved() {
 fn export_from_a_backup_asks_for_all_changes() {
     let keyed = KeyFileDir::new();
     let protection = Protection::by_passphrase();
-    let (cluster, at) = (ClusterId(0x7f3a_c210), Moment(1_767_261_600_000));
+    let (cluster, at) = (ClusterId(0x7f3a_c210), Timestamp(1_767_261_600_000));
     let header = BackupHeader {
         after: None,
         made_with: None,

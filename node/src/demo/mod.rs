@@ -12,10 +12,10 @@ mod error;
 mod nodes;
 mod ordinary;
 mod page;
+mod scenario;
 mod server;
 mod sessions;
 mod shop;
-mod story;
 
 pub use error::DemoError;
 pub use nodes::become_node;
@@ -24,13 +24,13 @@ use cables::{Cables, Relays};
 use curfew_platform::clock::{Clock, wait};
 use curfew_verifier::Verifier;
 use nodes::DemoNodes;
+use scenario::Scenario;
 use sessions::DemoClient;
 use shop::{Device, Pressed, Shop};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
-use story::Story;
 use tokio::signal::unix::{SignalKind, signal};
 
 const SHOP_SCOPES: &[&str] = &[
@@ -73,19 +73,19 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
         // waiting for `Drop`.
         let _end = AtEnd(&nodes);
         let cables = relays.start(&nodes);
-        let (shops, story) = tokio::select! {
+        let (shops, scenario) = tokio::select! {
             prepared = prepare(devices, &nodes, cables) => prepared?,
             () = &mut stopped => return Ok(()),
         };
-        let serving = server::serve(shops, listeners, &story).map_err(|error| DemoError::Io("start the shop", error))?;
+        let serving = server::serve(shops, listeners, &scenario).map_err(|error| DemoError::Io("start the shop", error))?;
         let playing = async {
-            story.begin().await;
+            scenario.begin().await;
             let [first, second] = devices.map(|device| device.address());
             tell(&format!(
                 "Open the first address in a browser:\n  {first}   (the demo)\n  \
                  {second}   (the same page, from the second instance of the shop)\nPress Ctrl-C to stop the demo."
             ));
-            story.keep_renewing().await;
+            scenario.keep_renewing().await;
         };
         tokio::select! {
             () = playing => {}
@@ -122,7 +122,7 @@ async fn prepare(
     devices: [Device; 2],
     nodes: &Arc<DemoNodes>,
     cables: Cables,
-) -> Result<([Shop; 2], Arc<Story>), DemoError> {
+) -> Result<([Shop; 2], Arc<Scenario>), DemoError> {
     wait::timeout(START_MAX, nodes.all_ready())
         .await
         .unwrap_or_else(|_| Err(nodes.why_not_ready()))?;
@@ -153,8 +153,8 @@ async fn prepare(
     };
     let [laptop, phone] = devices;
     let shops = [shop(laptop, phone).await?, shop(phone, laptop).await?];
-    let story = Story::new(&shops, nodes.clone(), cables, console_key, clock);
-    Ok((shops, Arc::new(story)))
+    let scenario = Scenario::new(&shops, nodes.clone(), cables, console_key, clock);
+    Ok((shops, Arc::new(scenario)))
 }
 
 struct AtEnd<'a>(&'a DemoNodes);

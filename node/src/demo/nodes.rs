@@ -5,8 +5,8 @@ use super::DemoError;
 use curfew_crypto::secret::hex;
 use curfew_http::types::{ApiKeyShown, NewKeyRequest, ProblemDocument, Readiness};
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
 use curfew_platform::faults;
+use curfew_platform::random;
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::Value;
@@ -59,7 +59,7 @@ struct Folder(PathBuf);
 
 impl Folder {
     fn create() -> io::Result<Self> {
-        let path = std::env::temp_dir().join(format!("curfew-demo-{}", hex(&dice::bytes::<8>())));
+        let path = std::env::temp_dir().join(format!("curfew-demo-{}", hex(&random::bytes::<8>())));
         DirBuilder::new().mode(0o700).create(&path)?;
         Ok(Self(path))
     }
@@ -114,7 +114,7 @@ impl DemoNodes {
 
     fn write_settings(&self) -> io::Result<()> {
         for name in ["cluster.secret", "root.key"] {
-            self.folder.write(name, &hex(&dice::token_bytes()))?;
+            self.folder.write(name, &hex(&random::token_bytes()))?;
         }
         // A TOML string may be written like a JSON string.
         let quoted = |path: &Path| Value::from(path.to_string_lossy()).to_string();

@@ -1,7 +1,7 @@
 //! The files of the page, and the routes that its script calls.
 
 use super::nodes::COUNT;
-use super::story::Story;
+use super::scenario::Scenario;
 use actix_web::{HttpResponse, web};
 use curfew_http::console_file;
 use serde_json::json;
@@ -45,21 +45,24 @@ async fn programs() -> HttpResponse {
     HttpResponse::Ok().content_type(media_type).body(text)
 }
 
-async fn show(story: web::Data<Story>) -> HttpResponse {
-    HttpResponse::Ok().json(story.view().await)
+async fn show(scenario: web::Data<Scenario>) -> HttpResponse {
+    HttpResponse::Ok().json(scenario.view().await)
 }
 
 /// The API key with which the visitor signs in to the console.
-async fn console_key(story: web::Data<Story>) -> HttpResponse {
-    HttpResponse::Ok().json(json!({"key": story.console_key}))
+async fn console_key(scenario: web::Data<Scenario>) -> HttpResponse {
+    HttpResponse::Ok().json(json!({"key": scenario.console_key}))
 }
 
 /// Logs in on a device, or logs out everywhere from it.
-async fn use_device(story: web::Data<Story>, path: web::Path<(String, String)>) -> HttpResponse {
+async fn use_device(
+    scenario: web::Data<Scenario>,
+    path: web::Path<(String, String)>,
+) -> HttpResponse {
     let (name, action) = path.into_inner();
-    let done = match (story.device_named(&name), action.as_str()) {
-        (Some(at), "login") => story.log_in(at).await,
-        (Some(at), "logout") => story.into_inner().log_out_everywhere(at).await,
+    let done = match (scenario.device_named(&name), action.as_str()) {
+        (Some(at), "login") => scenario.log_in(at).await,
+        (Some(at), "logout") => scenario.into_inner().log_out_everywhere(at).await,
         _ => return HttpResponse::NotFound().finish(),
     };
     match done {
@@ -69,24 +72,27 @@ async fn use_device(story: web::Data<Story>, path: web::Path<(String, String)>) 
 }
 
 /// Whether each node is ready.
-async fn nodes(story: web::Data<Story>) -> HttpResponse {
-    HttpResponse::Ok().json(story.nodes.are_ready().await)
+async fn nodes(scenario: web::Data<Scenario>) -> HttpResponse {
+    HttpResponse::Ok().json(scenario.nodes.are_ready().await)
 }
 
 /// Kills or starts a node, or pulls or plugs in its cable.
-async fn change_node(story: web::Data<Story>, path: web::Path<(usize, String)>) -> HttpResponse {
+async fn change_node(
+    scenario: web::Data<Scenario>,
+    path: web::Path<(usize, String)>,
+) -> HttpResponse {
     let (id, action) = path.into_inner();
     let Some(at) = id.checked_sub(1).filter(|at| *at < COUNT) else {
         return HttpResponse::NotFound().finish();
     };
-    let nodes = story.nodes.clone();
+    let nodes = scenario.nodes.clone();
     let done = match action.as_str() {
         "kill" => web::block(move || nodes.kill(at)).await.is_ok(),
         "start" => web::block(move || nodes.run(at))
             .await
             .is_ok_and(|started| started.is_ok()),
         "unplug" | "plug" => {
-            story.cables.set_pulled(at, action == "unplug");
+            scenario.cables.set_pulled(at, action == "unplug");
             true
         }
         _ => return HttpResponse::NotFound().finish(),

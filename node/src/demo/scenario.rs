@@ -24,7 +24,7 @@ const PHONE_AGENT: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X
 /// How often a device asks for a new JWT.
 const RENEW_INTERVAL: Duration = Duration::from_secs(20);
 
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) nodes: Arc<DemoNodes>,
     pub(super) cables: Cables,
     pub(super) console_key: String,
@@ -39,7 +39,7 @@ pub(super) struct Story {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum StoryError {
+pub(super) enum ScenarioError {
     #[error("No node could create the session. Try again when two nodes are healthy.")]
     Login,
     #[error("No node confirmed the logout. Try again when two nodes are healthy.")]
@@ -86,7 +86,7 @@ enum DemoConfirmation {
 
 /// Everything that the page shows.
 #[derive(Serialize)]
-pub(super) struct StoryView {
+pub(super) struct ScenarioView {
     nodes: Vec<NodeView>,
     /// Whether there is a leader, and both verifiers follow a node that works.
     settled: bool,
@@ -113,7 +113,7 @@ impl NodeView {
     }
 }
 
-impl Story {
+impl Scenario {
     pub(super) fn new(
         shops: &[Shop; 2],
         nodes: Arc<DemoNodes>,
@@ -163,18 +163,21 @@ impl Story {
     }
 
     /// Logs in on a device, unless it is logged in.
-    pub(super) async fn log_in(&self, at: usize) -> Result<(), StoryError> {
+    pub(super) async fn log_in(&self, at: usize) -> Result<(), ScenarioError> {
         let _acting = self.acting.lock().await;
         let browser = &self.browsers[at];
         if browser.verdict().await.user.is_some() {
             return Ok(());
         }
-        browser.log_in(USER).await.ok_or(StoryError::Login)
+        browser.log_in(USER).await.ok_or(ScenarioError::Login)
     }
 
     /// Logs out everywhere from a device, and returns when the verifiers refuse both devices. The
     /// confirmation may come later: it waits for the lease of a node that does not answer.
-    pub(super) async fn log_out_everywhere(self: Arc<Self>, from: usize) -> Result<(), StoryError> {
+    pub(super) async fn log_out_everywhere(
+        self: Arc<Self>,
+        from: usize,
+    ) -> Result<(), ScenarioError> {
         let _acting = self.acting.lock().await;
         let watches = join_all(self.browsers.iter().map(DeviceBrowser::watch)).await;
         if watches[from].is_none() {
@@ -182,8 +185,8 @@ impl Story {
             return Ok(());
         }
         let (fault, began) = (self.fault(), self.clock.boot());
-        let story = self.clone();
-        let confirming = tokio::spawn(async move { story.confirm_logout(from, began).await });
+        let scenario = self.clone();
+        let confirming = tokio::spawn(async move { scenario.confirm_logout(from, began).await });
         let refusals = watches
             .into_iter()
             .map(|watch| self.ms_until_refused(watch, began));
@@ -192,7 +195,7 @@ impl Story {
             .iter()
             .copied()
             .reduce(f64::max)
-            .ok_or(StoryError::Logout)?;
+            .ok_or(ScenarioError::Logout)?;
         let confirmation = DemoConfirmation::Waiting;
         let mut logouts = self.logouts();
         logouts.ms_by_fault.insert(fault, ms);
@@ -203,10 +206,10 @@ impl Story {
             devices: devices_ms.len(),
             confirmation,
         });
-        let story = self.clone();
+        let scenario = self.clone();
         tokio::spawn(async move {
             let confirmation = confirming.await.unwrap_or(DemoConfirmation::Failed);
-            if let Some(last) = story
+            if let Some(last) = scenario
                 .logouts()
                 .last
                 .as_mut()
@@ -236,14 +239,14 @@ impl Story {
     }
 
     /// Asks the nodes, both instances of the shop and the ordinary service.
-    pub(super) async fn view(&self) -> StoryView {
+    pub(super) async fn view(&self) -> ScenarioView {
         let nodes = self.node_views().await;
         // The logouts come first. So a view with a new figure never shows a device as logged in.
         let logouts = self.logouts().clone();
         let [laptop, phone] = &self.browsers;
         let ordinary = self.ordinary.verify(&phone.jwt()).await;
         let (laptop, phone) = join(laptop.verdict(), phone.verdict()).await;
-        StoryView {
+        ScenarioView {
             settled: self.is_settled(&nodes),
             nodes,
             laptop,

@@ -1,8 +1,8 @@
 //! The demo's HTTP servers and their request guards. Each serves one shop instance and the page.
 
 use super::page;
+use super::scenario::Scenario;
 use super::shop::{self, Shop};
-use super::story::Story;
 use actix_web::dev::ServerHandle;
 use actix_web::guard::{self, GuardContext};
 use actix_web::http::Method;
@@ -32,11 +32,11 @@ impl Serving {
 pub(super) fn serve(
     shops: [Shop; 2],
     listeners: Vec<TcpListener>,
-    story: &Arc<Story>,
+    scenario: &Arc<Scenario>,
 ) -> io::Result<Serving> {
     let mut serving = Vec::new();
     for (shop, listener) in shops.into_iter().zip(listeners) {
-        let (shop, story) = (web::Data::new(shop), web::Data::from(story.clone()));
+        let (shop, scenario) = (web::Data::new(shop), web::Data::from(scenario.clone()));
         let app = move || {
             let headers = DefaultHeaders::new()
                 .add((CONTENT_SECURITY_POLICY, POLICY))
@@ -48,7 +48,7 @@ pub(super) fn serve(
                 .configure(page::routes);
             App::new()
                 .app_data(shop.clone())
-                .app_data(story.clone())
+                .app_data(scenario.clone())
                 .wrap(headers)
                 .service(routes)
                 .default_service(web::to(redirect_to_own_host))

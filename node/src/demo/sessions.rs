@@ -1,7 +1,7 @@
 //! The HTTP client that the shop uses to create, renew, and revoke sessions.
 
 use bytes::Bytes;
-use curfew_platform::dice;
+use curfew_platform::random;
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde::Serialize;
@@ -49,7 +49,7 @@ impl DemoClient {
         path: &'static str,
         body: &impl Serialize,
     ) -> Option<DemoAnswer> {
-        let (key, body) = (dice::nonce(), serde_json::to_string(body).ok()?);
+        let (key, body) = (random::nonce(), serde_json::to_string(body).ok()?);
         let first = self
             .nodes
             .iter()

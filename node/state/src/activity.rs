@@ -10,7 +10,7 @@ use super::rows::{Cutoff, Reach};
 use crate::index::census::Census;
 use crate::index::live::UserHash;
 use crate::queries::keys_read::was_deleted;
-use curfew_model::domain::{Cause, Ending, LogIndex, Moment, Session};
+use curfew_model::domain::{Cause, Ending, LogIndex, Session, Timestamp};
 use std::collections::VecDeque;
 
 /// The time that one point covers, milliseconds.
@@ -24,7 +24,7 @@ const NEWEST_MAX: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ActivityPoint {
     /// When the step begins.
-    pub at: Moment,
+    pub at: Timestamp,
     /// The active sessions at its end.
     pub active: Census,
     /// The sessions of users that started in it.
@@ -60,7 +60,7 @@ pub enum LogoutScope {
 #[derive(Clone, Default)]
 pub(crate) struct Activity {
     /// Every entry after this moment was counted. `None` before the first entry of the log.
-    since: Option<Moment>,
+    since: Option<Timestamp>,
     /// The steps in which an entry was applied, oldest first.
     steps: VecDeque<ActivityStep>,
     /// Start indexes, newest first.
@@ -80,7 +80,7 @@ struct ActivityStep {
 }
 
 impl Activity {
-    pub(crate) fn since(since: Option<Moment>) -> Self {
+    pub(crate) fn since(since: Option<Timestamp>) -> Self {
         Self {
             since,
             ..Self::default()
@@ -122,7 +122,7 @@ impl Activity {
 impl State {
     /// Begins a new step if the time of an entry is after the last step. Call it before the entry
     /// changes any session.
-    pub(crate) fn step_activity(&mut self, at: Moment) {
+    pub(crate) fn step_activity(&mut self, at: Timestamp) {
         let number = at.0 / ACTIVITY_STEP_MS;
         if self
             .activity
@@ -181,13 +181,13 @@ impl State {
 
     /// From when on this state has counted; `None` before the first entry of the log.
     #[must_use]
-    pub fn activity_since(&self) -> Option<Moment> {
+    pub fn activity_since(&self) -> Option<Timestamp> {
         self.activity.since
     }
 
     /// The counted steps of the hour up to `now`, oldest first. The last one is still running.
     #[must_use]
-    pub fn activity(&self, now: Moment) -> Vec<ActivityPoint> {
+    pub fn activity(&self, now: Timestamp) -> Vec<ActivityPoint> {
         let last = now.max(self.last_at()).0 / ACTIVITY_STEP_MS;
         let first = self
             .activity
@@ -198,7 +198,7 @@ impl State {
         let point = |number: u64| {
             let step = steps.next_if(|step| step.number == number);
             let point = ActivityPoint {
-                at: Moment(number * ACTIVITY_STEP_MS),
+                at: Timestamp(number * ACTIVITY_STEP_MS),
                 active,
                 logins: step.map_or(0, |step| step.logins),
                 logouts: step.map_or(0, |step| step.logouts),

@@ -9,8 +9,8 @@
 use super::State;
 use super::table::Record;
 use crate::apply::Entry;
-use curfew_model::codec::TICKETS_LEVEL;
-use curfew_model::domain::{Cause, Ending, LogIndex, Moment, Session, SessionId};
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::domain::{Cause, Ending, LogIndex, Session, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(crate) struct EarlyEnd {
     /// The entry that has moved the end.
     index: LogIndex,
     session_id: SessionId,
-    expires_at: Moment,
+    expires_at: Timestamp,
 }
 
 impl Record for EarlyEnd {
@@ -47,7 +47,7 @@ impl State {
     /// The earliest end that entries after this index have given to each such session. `None` if
     /// some may have been replaced.
     #[must_use]
-    pub fn early_ends_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Moment>> {
+    pub fn early_ends_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Timestamp>> {
         let all = &self.tables.early_ends;
         if (all.first()).is_some_and(|oldest| oldest.number > 0 && oldest.index > after) {
             return None;
@@ -89,7 +89,7 @@ impl State {
         (old, old_ttl_ms): (&Session, Option<u64>),
         (new, new_ttl_ms): (&mut Session, Option<u64>),
     ) {
-        if new.expires_at >= old.expires_at || !self.has_level(TICKETS_LEVEL) {
+        if new.expires_at >= old.expires_at || !self.has_level(SEQUENCE_IDS_LEVEL) {
             return;
         }
         let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
@@ -113,8 +113,8 @@ impl State {
         }
     }
 
-    fn note_early_end(&mut self, session_id: SessionId, expires_at: Moment) {
-        if !self.has_level(TICKETS_LEVEL) {
+    fn note_early_end(&mut self, session_id: SessionId, expires_at: Timestamp) {
+        if !self.has_level(SEQUENCE_IDS_LEVEL) {
             return;
         }
         let all = &mut self.tables.early_ends;

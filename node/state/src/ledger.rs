@@ -67,11 +67,11 @@ impl Ledger {
     }
 
     /// Reports revocations. An entry has one event with all of them, so this replaces an earlier one.
-    pub(crate) fn tell_revoked(&mut self, told: Arc<RevocationEntry>) {
+    pub(crate) fn tell_revoked(&mut self, reported: Arc<RevocationEntry>) {
         let earlier = |event: &&mut Event| matches!(event, Event::Revoked(_));
         match self.events.iter_mut().find(earlier) {
-            Some(event) => *event = Event::Revoked(told),
-            None => self.tell(Event::Revoked(told)),
+            Some(event) => *event = Event::Revoked(reported),
+            None => self.tell(Event::Revoked(reported)),
         }
     }
 

@@ -52,7 +52,7 @@ pub use queries::encrypted::{Encrypted, EncryptedSlice};
 pub use queries::search::{SessionCounts, StoredSession};
 pub use queries::stores::StoredCounts;
 pub use rows::{
-    ApplicationStore, AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded, Walk,
+    ApplicationStore, AuditChain, ClusterFacts, Reindex, SessionData, Stolen, StolenEnded,
 };
 pub use table::SessionRow;
 
@@ -60,7 +60,7 @@ use activity::Activity;
 use apply::Replaced;
 use apply::sessions::ending::GatheredRevocations;
 use curfew_model::command::{Event, Outcome};
-use curfew_model::domain::{Keyring, LogIndex, Moment, PolicyInForce, Stamp};
+use curfew_model::domain::{Keyring, LogIndex, PolicyInForce, Stamp, Timestamp};
 use index::Indexes;
 use ledger::Ledger;
 use rows::StateTables;
@@ -110,11 +110,11 @@ impl State {
 
     /// The cluster time of the last applied entry. It goes back only when an operator sets it back.
     #[must_use]
-    pub fn last_at(&self) -> Moment {
+    pub fn last_at(&self) -> Timestamp {
         self.tables
             .time
             .only()
-            .map_or(Moment(0), |time| time.last_at)
+            .map_or(Timestamp(0), |time| time.last_at)
     }
 
     /// How often cluster time was set back.
@@ -127,9 +127,9 @@ impl State {
     /// that cluster time was set back, its stamp has the wrong time. Then this returns 0, and
     /// `apply` uses the time of the last entry.
     #[must_use]
-    pub fn believed(&self, stamp: Stamp) -> Moment {
+    pub fn believed(&self, stamp: Stamp) -> Timestamp {
         if stamp.recoveries < self.recoveries() {
-            Moment(0)
+            Timestamp(0)
         } else {
             stamp.at
         }

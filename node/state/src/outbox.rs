@@ -4,7 +4,7 @@ use super::State;
 use super::bounds::OUTBOX_LIFE_MS;
 use super::rows::StateTables;
 use super::table::Record;
-use curfew_model::domain::{LogIndex, Moment, RevocationEntry, Webhook};
+use curfew_model::domain::{LogIndex, RevocationEntry, Timestamp, Webhook};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -93,7 +93,7 @@ pub struct Backlog {
     /// How many there are.
     pub messages: u64,
     /// The time of the oldest.
-    pub since: Option<Moment>,
+    pub since: Option<Timestamp>,
 }
 
 impl State {
@@ -129,7 +129,7 @@ impl State {
     }
 
     /// The oldest entry of the outbox, if it has waited for too long, or for a removed webhook.
-    pub(crate) fn old_outbox_entry(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_outbox_entry(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = &self.tables.outbox.first()?.0;
         let is_old = now.ms_since(oldest.at) > OUTBOX_LIFE_MS;
         (is_old || !self.indexes.outbox.is_awaited(oldest.index)).then_some(oldest.index)

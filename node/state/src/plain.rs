@@ -4,7 +4,7 @@ use crate::State;
 use crate::rows::StateTables;
 use crate::table::Record;
 use curfew_model::command::StoredVersion;
-use curfew_model::domain::{Moment, PlainContent, SealedSecret, TokenHash, plain_slot};
+use curfew_model::domain::{PlainContent, SealedSecret, Timestamp, TokenHash, plain_slot};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -66,11 +66,11 @@ impl PlainValue {
         StoredVersion {
             rev: self.id,
             data: self.version,
-            expires_at: self.content.expires_at.unwrap_or(Moment(0)),
+            expires_at: self.content.expires_at.unwrap_or(Timestamp(0)),
         }
     }
 
-    fn expiry_place(&self) -> Option<(u64, Moment, u64)> {
+    fn expiry_place(&self) -> Option<(u64, Timestamp, u64)> {
         Some((self.era, self.content.expires_at?, self.id))
     }
 }
@@ -90,7 +90,7 @@ pub struct PlainCounts {
 pub(crate) struct PlainIndex {
     by_slot: HashMap<TokenHash, u64>,
     /// Values of an earlier era come first, because they have ended.
-    by_expiry: BTreeSet<(u64, Moment, u64)>,
+    by_expiry: BTreeSet<(u64, Timestamp, u64)>,
     counts: BTreeMap<String, PlainCounts>,
 }
 
@@ -135,7 +135,7 @@ impl PlainIndex {
 impl State {
     /// The plain value in a slot, unless it has expired at `now`.
     #[must_use]
-    pub fn plain_value(&self, slot: &TokenHash, now: Moment) -> Option<&Arc<PlainValue>> {
+    pub fn plain_value(&self, slot: &TokenHash, now: Timestamp) -> Option<&Arc<PlainValue>> {
         self.plain_row(slot).filter(|it| self.is_current(it, now))
     }
 
@@ -145,13 +145,13 @@ impl State {
             .get(*self.indexes.plain.by_slot.get(slot)?)
     }
 
-    pub(crate) fn is_current(&self, value: &PlainValue, now: Moment) -> bool {
+    pub(crate) fn is_current(&self, value: &PlainValue, now: Timestamp) -> bool {
         let expires_at = value.content.expires_at;
         expires_at.is_none_or(|at| now < at && value.era == self.floor().plain_era)
     }
 
     /// The values that have expired at `now`, the earliest first.
-    pub(crate) fn expired_plain(&self, now: Moment) -> impl Iterator<Item = &Arc<PlainValue>> {
+    pub(crate) fn expired_plain(&self, now: Timestamp) -> impl Iterator<Item = &Arc<PlainValue>> {
         let places = self.indexes.plain.by_expiry.iter();
         let values = places.filter_map(|(_, _, id)| self.tables.plain.get(*id));
         values.take_while(move |it| !self.is_current(it, now))
@@ -180,7 +180,7 @@ impl State {
     /// How many plain values an application has at `now`. For a moment after thousands have expired
     /// together, it is too high.
     #[must_use]
-    pub fn count_plain(&self, application: &str, now: Moment) -> u64 {
+    pub fn count_plain(&self, application: &str, now: Timestamp) -> u64 {
         let expired = self.expired_plain(now).take(VISITED_MAX);
         let expired = expired.filter(|it| it.application == application);
         self.plain_in(application).values - expired.count() as u64
@@ -192,7 +192,7 @@ impl State {
     pub fn plain_page(
         &self,
         application: &str,
-        now: Moment,
+        now: Timestamp,
         from: u64,
         most: usize,
     ) -> (Vec<Arc<PlainValue>>, Option<u64>) {

@@ -7,7 +7,7 @@
 
 use super::State;
 use super::table::Record;
-use curfew_model::command::Ticket;
+use curfew_model::command::WriteSequenceId;
 use curfew_model::domain::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -45,8 +45,8 @@ impl Record for ProposerWindow {
 
 impl ProposerWindow {
     /// Closes the number of the ticket, and those that no caller waits for. Returns whether it was open.
-    fn close(&mut self, ticket: Ticket) -> bool {
-        let (number, after) = (ticket.number, ticket.number.saturating_add(1));
+    fn close(&mut self, sequence_id: WriteSequenceId) -> bool {
+        let (number, after) = (sequence_id.number, sequence_id.number.saturating_add(1));
         if number >= self.next {
             self.gaps
                 .extend((number > self.next).then_some(self.next..number));
@@ -58,7 +58,7 @@ impl ProposerWindow {
             return false;
         }
         self.gaps.retain_mut(|gap| {
-            gap.start = gap.start.max(ticket.oldest_open);
+            gap.start = gap.start.max(sequence_id.oldest_open);
             gap.start < gap.end
         });
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
@@ -68,15 +68,19 @@ impl ProposerWindow {
 
 impl State {
     /// Whether the entry at `index` may decide the write with this ticket. No later entry may.
-    pub(crate) fn use_ticket(&mut self, index: LogIndex, ticket: Ticket) -> bool {
+    pub(crate) fn use_sequence_id(
+        &mut self,
+        index: LogIndex,
+        sequence_id: WriteSequenceId,
+    ) -> bool {
         let proposers = &mut self.tables.proposers;
-        let known = proposers.get(ticket.proposer);
+        let known = proposers.get(sequence_id.proposer);
         let mut window = ProposerWindow {
-            id: ticket.proposer,
+            id: sequence_id.proposer,
             last_index: index,
             ..known.map_or_else(ProposerWindow::default, |it| ProposerWindow::clone(it))
         };
-        if !window.close(ticket) {
+        if !window.close(sequence_id) {
             return false;
         }
         proposers.put(window, &mut self.ledger);

@@ -6,8 +6,8 @@ use super::rows::StateTables;
 use super::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Attempts, Link, LogIndex, Moment, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked,
-    SessionStatus, StreamStatus, Subject,
+    Attempts, Link, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked, SessionStatus,
+    StreamStatus, Subject, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub struct AddedProvider {
     /// The log index of the entry that added it.
     pub index: LogIndex,
     /// When it was added.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// Its settings.
     pub provider: Arc<Provider>,
     /// How its tokens fared.
@@ -34,16 +34,16 @@ pub struct AddedProvider {
     pub(crate) is_untried: bool,
     /// When its last logout arrived, if that has ended no session.
     #[serde(with = "Since::<22>")]
-    pub missed_at: Option<Moment>,
+    pub missed_at: Option<Timestamp>,
     /// What its stream of signals has last said about itself.
     #[serde(with = "Since::<22>")]
     pub stream: StreamStatus,
     /// When its last logout token was accepted.
     #[serde(with = "Since::<22>")]
-    pub logout_at: Option<Moment>,
+    pub logout_at: Option<Timestamp>,
     /// When its last signal that ends sessions was accepted.
     #[serde(with = "Since::<22>")]
-    pub signal_at: Option<Moment>,
+    pub signal_at: Option<Timestamp>,
 }
 
 impl AddedProvider {
@@ -93,7 +93,7 @@ impl Record for LinkedSession {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct KeptLogout {
     pub(crate) index: LogIndex,
-    pub(crate) at: Moment,
+    pub(crate) at: Timestamp,
     /// What the records of the sessions have in place of an API key.
     pub(crate) by: String,
     pub(crate) logout: ProviderLogout,
@@ -125,7 +125,7 @@ impl Record for KeptLogout {
 }
 
 /// A subject, a time of the provider, and the key of a row.
-type Place = (Subject, Moment, LogIndex);
+type Place = (Subject, Timestamp, LogIndex);
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ProviderIndex {
@@ -204,15 +204,15 @@ impl ProviderIndex {
             self.links.range(places).map(|(.., rev)| *rev)
         };
         let subjects = logout.subjects.iter();
-        let older = subjects.flat_map(move |it| between(it, Moment(0), at));
+        let older = subjects.flat_map(move |it| between(it, Timestamp(0), at));
         let younger = (logout.sid.iter())
             .flat_map(move |it| between(it, at.plus_ms(1), at.plus_ms(PROVIDER_LEEWAY_MS)));
         older.chain(younger.filter(move |rev| *rev < index))
     }
 
     /// The first logout of a subject that is not before this time of the provider.
-    fn logout_from(&self, subject: Subject, from: Moment) -> Option<LogIndex> {
-        let later = (subject, from, 0)..=(subject, Moment(u64::MAX), LogIndex::MAX);
+    fn logout_from(&self, subject: Subject, from: Timestamp) -> Option<LogIndex> {
+        let later = (subject, from, 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
         self.logouts.range(later).next().map(|(.., index)| *index)
     }
 }
@@ -245,7 +245,7 @@ impl State {
 
     /// The applications that have a login without a link among the newest sessions.
     #[must_use]
-    pub fn applications_with_unlinked_logins(&self, now: Moment) -> BTreeSet<String> {
+    pub fn applications_with_unlinked_logins(&self, now: Timestamp) -> BTreeSet<String> {
         let newest = self.indexes.live.newest_first().take(UNLINKED_VISITED_MAX);
         let unlinked = newest.filter(|rev| self.link(*rev).is_none());
         (unlinked.filter_map(|rev| self.session_by_rev(rev)))
@@ -258,7 +258,7 @@ impl State {
     /// Whether a session is linked to this subject.
     #[must_use]
     pub fn has_link_to(&self, subject: Subject) -> bool {
-        let places = (subject, Moment(0), 0)..=(subject, Moment(u64::MAX), LogIndex::MAX);
+        let places = (subject, Timestamp(0), 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
         self.indexes.providers.links.range(places).next().is_some()
     }
 
@@ -291,7 +291,7 @@ impl State {
 
     /// The oldest logout, if no login that it covers can still appear. An import or a reindex could
     /// discover such a login.
-    pub(crate) fn old_logout(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_logout(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = self.tables.logouts.first()?;
         let is_old = now.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS || oldest.at > now;
         (is_old && oldest.next.is_none() && !self.needs_exclusions()).then_some(oldest.index)

@@ -9,7 +9,7 @@
 //! log/ tables/  two sled databases; tables.part/ and tables.old/ exist while the tables are replaced
 //! log/segments/  <number>.seg, the entries of the log; a store of format 3 has them in log/ (log/files.rs)
 //! snapshots/  <index>.snap
-//! ballast     a file to delete when the disk is full (keeper.rs)
+//! ballast     a file to delete when the disk is full (maintenance.rs)
 //! ```
 //! While a store is being created, its header is in `FORMAT.part`. A directory with `FORMAT.part`
 //! but without `FORMAT` was never used, and its store is created again.

@@ -23,7 +23,7 @@ pub struct Health(Arc<HealthFacts>);
 
 struct HealthFacts {
     failure: OnceLock<StoreError>,
-    told: watch::Sender<bool>,
+    reported: watch::Sender<bool>,
     stats: Stats,
     free_bytes: AtomicU64,
     floor_bytes: u64,
@@ -33,7 +33,7 @@ impl Health {
     pub(crate) fn new(floor_bytes: u64) -> Self {
         Self(Arc::new(HealthFacts {
             failure: OnceLock::new(),
-            told: watch::Sender::new(false),
+            reported: watch::Sender::new(false),
             stats: Stats::default(),
             free_bytes: AtomicU64::new(u64::MAX),
             floor_bytes,
@@ -43,13 +43,13 @@ impl Health {
     /// Waits for the failure that ends the store. The process must then exit: nothing written after
     /// the failure is acknowledged.
     pub async fn fatal(&self) -> StoreError {
-        let mut told = self.0.told.subscribe();
+        let mut reported = self.0.reported.subscribe();
         loop {
             if let Err(error) = self.check() {
                 return error;
             }
             // `changed` cannot fail here, because `self` keeps the sender alive.
-            let _ = told.changed().await;
+            let _ = reported.changed().await;
         }
     }
 
@@ -133,7 +133,7 @@ impl Health {
         }
         if self.0.failure.set(error.clone()).is_ok() {
             error!(target: LOG_TARGET, %error, "the store has failed");
-            self.0.told.send_replace(true);
+            self.0.reported.send_replace(true);
         }
         self.0.failure.get().cloned().unwrap_or(error)
     }

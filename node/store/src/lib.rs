@@ -25,8 +25,8 @@ mod fields;
 mod forecast;
 mod health;
 mod history;
-mod keeper;
 mod log;
+mod maintenance;
 mod marker;
 mod new;
 mod own_files;
@@ -64,8 +64,8 @@ pub use tables::Tables;
 use curfew_model::domain::StoreUuid;
 use database::Database;
 use directory::Directory;
-use keeper::Space;
 use log::{LogFiles, LogState, RecoveredLog};
+use maintenance::Space;
 use marker::Marker;
 use std::path::Path;
 use std::sync::Arc;
@@ -191,7 +191,7 @@ impl Store {
             settings.log_tail_entries,
         ));
         let (promising, measured) = (Arc::clone(&shared), Arc::clone(&shared));
-        let keeper = keeper::Keeper::start(
+        let maintenance = maintenance::MaintenanceThread::start(
             &health,
             move || promising.promise_committed(),
             move || measured.bytes(),
@@ -203,7 +203,7 @@ impl Store {
             settings.queued_rows_max,
             shared.watched(),
         )?;
-        let log = Log::start(shared, tables_durable, keeper)?;
+        let log = Log::start(shared, tables_durable, maintenance)?;
         Ok(Opened {
             identity,
             history,

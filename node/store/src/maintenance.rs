@@ -19,12 +19,12 @@ const PERIOD_MS: u64 = 500;
 const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 
 /// The thread that does this work. It stops when this value is dropped.
-pub(crate) struct Keeper {
+pub(crate) struct MaintenanceThread {
     stop: Option<Sender<()>>,
     thread: Thread,
 }
 
-impl Keeper {
+impl MaintenanceThread {
     pub(crate) fn start(
         health: &Health,
         promise_committed: impl Fn() -> Result<(), StoreError> + Send + 'static,
@@ -54,7 +54,7 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for MaintenanceThread {
     fn drop(&mut self) {
         self.stop = None;
         self.thread.join();

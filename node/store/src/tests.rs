@@ -105,10 +105,10 @@ fn appends_share_the_sync_that_acknowledges_them() {
         )
         .unwrap();
         gate.shut(true);
-        let (told, endings) = channel();
+        let (reported, endings) = channel();
         let tell = |number: u64| {
-            let told = told.clone();
-            move |result: Result<(), StoreError>| told.send((number, result.is_ok())).unwrap()
+            let reported = reported.clone();
+            move |result: Result<(), StoreError>| reported.send((number, result.is_ok())).unwrap()
         };
         let before = gate.passed();
         block_on(opened.log.append(entries(0..1, 10), tell(0))).unwrap();
@@ -161,14 +161,14 @@ fn failed_sync_fails_all_appends_and_the_store() {
         )
         .unwrap();
         gate.shut(true);
-        let (told, endings) = channel();
+        let (reported, endings) = channel();
         for number in 0..3 {
-            let told = told.clone();
+            let reported = reported.clone();
             block_on(
                 opened
                     .log
                     .append(entries(number..number + 1, 10), move |result| {
-                        told.send(result).unwrap()
+                        reported.send(result).unwrap()
                     }),
             )
             .unwrap();

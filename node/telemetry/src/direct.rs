@@ -4,7 +4,7 @@
 //! They have the same format as the other log lines of the process.
 
 use super::LogFormat;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use serde_json::{Map, Value, json};
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -88,8 +88,8 @@ fn event(
     format!("{}\n", Value::Object(members))
 }
 
-fn now() -> Moment {
-    Moment(Clock::system().wall_ms())
+fn now() -> Timestamp {
+    Timestamp(Clock::system().wall_ms())
 }
 
 #[cfg(test)]

@@ -210,8 +210,8 @@ fn watched_confirmation_tells_each_report() {
     };
     let body = json!({"user_id": "ada", "confirm": "everywhere"});
     let reply = revoke(&body).expect(200, "");
-    let told = events(&reply);
-    let ((last, ended), progress) = told.split_last().expect("events");
+    let reported = events(&reply);
+    let ((last, ended), progress) = reported.split_last().expect("events");
     let reports: Vec<&Value> = progress
         .iter()
         .map(|(name, data)| {

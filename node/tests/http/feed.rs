@@ -112,14 +112,14 @@ fn stream_sends_hello_heartbeats_and_revocations() {
             &json!({"session_id": session.id, "reason": "logout"}),
         )
         .expect(200, "");
-    let told = loop {
+    let reported = loop {
         let event = events.next_named("revocation");
         if event.data["index"] == ended.body["index"] {
             break event;
         }
     };
-    assert_eq!(told.id, Some(ended.text_of("/position")));
-    let revocation = &told.data["revocations"][0];
+    assert_eq!(reported.id, Some(ended.text_of("/position")));
+    let revocation = &reported.data["revocations"][0];
     assert_eq!(
         (
             &revocation["scope"],

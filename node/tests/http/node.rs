@@ -100,7 +100,7 @@ pub(crate) fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> (HttpN
 /// Starts a node with these settings, and waits until it is ready.
 pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     let (tell, addresses) = mpsc::channel();
-    let (stop, mut told) = unbounded_channel();
+    let (stop, mut reported) = unbounded_channel();
     RUNNING.with_borrow_mut(|running| running.push(stop.clone()));
     let (ended, stopped) = mpsc::channel();
     std::thread::spawn(move || {
@@ -111,7 +111,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
                 .expect("the node starts");
             tell.send((running.addresses(), running.cluster().view().clone()))
                 .expect("the story waits");
-            told.recv().await;
+            reported.recv().await;
             let _ = ended.send(running.stop().await);
         });
     });

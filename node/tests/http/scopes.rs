@@ -13,13 +13,13 @@ use test_support::http::HttpResponse;
 struct ScopeKeys(BTreeMap<&'static str, (NewApiKey, NewApiKey)>);
 
 impl ScopeKeys {
-    fn made(node: HttpNode, story: &str) -> Self {
+    fn made(node: HttpNode, scenario: &str) -> Self {
         let names = ApiScope::ALL.map(ApiScope::name);
         let pair = |scope: &'static str| {
             let others: Vec<&str> = names.into_iter().filter(|name| *name != scope).collect();
             (
-                node.api_key(&format!("{story} only {scope}"), &[scope]),
-                node.api_key(&format!("{story} all but {scope}"), &others),
+                node.api_key(&format!("{scenario} only {scope}"), &[scope]),
+                node.api_key(&format!("{scenario} all but {scope}"), &others),
             )
         };
         Self(

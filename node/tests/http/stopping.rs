@@ -27,14 +27,14 @@ fn stopping_node_ends_its_streams_cleanly() {
         .expect(200, "");
     let reader = std::thread::spawn(move || std::io::read_to_string(stream));
     stopper.stop().expect("a clean stop");
-    let told = reader.join().expect("the reader").expect("the stream ends");
+    let reported = reader.join().expect("the reader").expect("the stream ends");
     assert!(
-        told.contains("event: revocation") && told.contains(&session.id),
-        "the last revocation was not told: {told}"
+        reported.contains("event: revocation") && reported.contains(&session.id),
+        "the last revocation was not told: {reported}"
     );
     assert!(
-        told.ends_with("\r\n0\r\n\r\n"),
-        "the body was broken off: {told:?}"
+        reported.ends_with("\r\n0\r\n\r\n"),
+        "the body was broken off: {reported:?}"
     );
     assert!(connect(node.api).is_err(), "it still listens");
 }

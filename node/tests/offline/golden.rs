@@ -76,15 +76,15 @@ fn session(ended: Option<Ending>) -> Session {
         user_id: Some("user-123".to_owned()),
         token: TokenHash([2; 32]),
         client_id: "shop".to_owned(),
-        started_at: Moment(1_767_261_600_000),
-        last_seen_at: Moment(1_767_261_660_000),
-        expires_at: Moment(1_769_853_600_000),
+        started_at: Timestamp(1_767_261_600_000),
+        last_seen_at: Timestamp(1_767_261_660_000),
+        expires_at: Timestamp(1_769_853_600_000),
         idle_timeout_ms: Some(1_800_000),
         attributes: r#"{"ip":"203.0.113.9"}"#.to_owned(),
         claims: r#"{"role":"admin"}"#.to_owned(),
         factors: vec![Factor {
             method: "pwd".to_owned(),
-            at: Moment(1_767_261_600_000),
+            at: Timestamp(1_767_261_600_000),
         }],
         audience: vec!["billing".to_owned()],
         version: 3,
@@ -109,7 +109,7 @@ fn endings() -> Vec<Ending> {
     causes
         .into_iter()
         .map(|cause| Ending {
-            at: Moment(1_767_261_700_000),
+            at: Timestamp(1_767_261_700_000),
             index: 4712,
             cause,
         })
@@ -149,8 +149,8 @@ fn keyring() -> Keyring {
         kid: format!("kid-{}", state.tag()),
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(1_767_261_600_000),
-        signs_from: Some(Moment(1_767_261_600_001)),
+        created_at: Timestamp(1_767_261_600_000),
+        signs_from: Some(Timestamp(1_767_261_600_001)),
         signed_until: None,
         unpublished_at: None,
         retires_at: None,
@@ -204,7 +204,7 @@ fn start(n: u8, user: &str) -> Start {
         claims: "{}".to_owned(),
         factors: vec![Factor {
             method: "pwd".to_owned(),
-            at: Moment(1_767_261_600_000),
+            at: Timestamp(1_767_261_600_000),
         }],
         audience: vec!["curfew".to_owned()],
         own_token: false,
@@ -224,7 +224,7 @@ fn selectors() -> Vec<Selector> {
             user_id: "ann".to_owned(),
             except_session_id: Some(SessionId([3; 16])),
         }),
-        Selector::IssuedBefore(Moment(1_767_261_600_000)),
+        Selector::IssuedBefore(Timestamp(1_767_261_600_000)),
         Selector::Listed(vec![7, 4711]),
         Selector::Version(SessionVersion {
             session_id: SessionId([1; 16]),
@@ -245,7 +245,7 @@ fn invitation() -> CreateInvitation {
 
 fn audit_record() -> AuditRecord {
     AuditRecord {
-        at: Moment(1_767_261_600_000),
+        at: Timestamp(1_767_261_600_000),
         key_name: "shop-1".to_owned(),
         key_id: Some(ApiKeyId([1; 12])),
         client: "203.0.113.9".to_owned(),
@@ -260,7 +260,7 @@ fn audit_record() -> AuditRecord {
     }
 }
 
-fn end_stolen() -> EndStolen {
+fn end_stolen() -> RevokeExposed {
     let keys = keyring()
         .keys
         .into_iter()
@@ -270,7 +270,7 @@ fn end_stolen() -> EndStolen {
             ..key
         })
         .collect();
-    EndStolen {
+    RevokeExposed {
         secret_id: [4; 8],
         keyring: Keyring {
             generation: 1,
@@ -356,7 +356,7 @@ fn commands() -> Vec<Command> {
             claims: Some(r#"{"role":"admin"}"#.to_owned()),
             add_factor: Some(Factor {
                 method: "otp".to_owned(),
-                at: Moment(1_767_261_600_000),
+                at: Timestamp(1_767_261_600_000),
             }),
             token: Some(TokenHash([2; 32])),
             at_once: false,
@@ -366,10 +366,10 @@ fn commands() -> Vec<Command> {
             ttl_ms: 3_600_000,
         }),
         Command::Touch(Touch {
-            seen: vec![(4711, Moment(1_767_261_600_000))],
+            seen: vec![(4711, Timestamp(1_767_261_600_000))],
         }),
         Command::Expire(Expire {
-            due: vec![(4711, Moment(1_767_261_600_000))],
+            due: vec![(4711, Timestamp(1_767_261_600_000))],
         }),
         Command::FinalizeEndings(FinalizeEndings {
             max: SWEEP_ENTRY_MAX,
@@ -411,7 +411,7 @@ fn commands() -> Vec<Command> {
             application: "shop".to_owned(),
             scopes: 5,
             hash: SecretHash([8; 32]),
-            expires_at: Some(Moment(1_769_853_600_000)),
+            expires_at: Some(Timestamp(1_769_853_600_000)),
             by: "root".to_owned(),
         }),
         Command::RotateApiKey(RotateApiKey {
@@ -423,10 +423,10 @@ fn commands() -> Vec<Command> {
             id: ApiKeyId([1; 12]),
         }),
         Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(ApiKeyId([1; 12]), Moment(1_767_261_600_000))],
+            used: vec![(ApiKeyId([1; 12]), Timestamp(1_767_261_600_000))],
         }),
         Command::RecoverClock(RecoverClock {
-            to: Moment(1_767_261_600_000),
+            to: Timestamp(1_767_261_600_000),
             keyring: keyring(),
         }),
         Command::Note(4711),
@@ -453,7 +453,7 @@ fn commands() -> Vec<Command> {
             expected_version: 1,
             max: 5_000,
         }),
-        Command::EndStolen(end_stolen()),
+        Command::RevokeExposed(end_stolen()),
         Command::BoundSessionBytes(1_024),
         Command::SetSettings(SetSettings {
             policy: SetPolicy {
@@ -491,10 +491,10 @@ fn every_command_has_its_golden_bytes() {
         .collect();
     let request = |idempotency| Request {
         id: CommandId([1; 16]),
-        drawn_at: Moment(1_767_261_600_000),
+        drawn_at: Timestamp(1_767_261_600_000),
         command: Command::FinalizeEndings(FinalizeEndings { max: 7 }),
         idempotency,
-        ticket: None,
+        sequence_id: None,
     };
     let keyed = Idempotency {
         scope: [1; 32],
@@ -564,7 +564,7 @@ fn level_15_has_its_golden_bytes() {
             drawn_at: state.last_at(),
             command: Command::RaiseLevel(15),
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     let (_, cluster) = state.rows().next().expect("the row of the cluster");
@@ -596,7 +596,7 @@ fn level_15_has_its_golden_bytes() {
 /// The same for the commands and rows of sessions under keys of an application.
 #[test]
 fn level_16_has_its_golden_bytes() {
-    let key = |writer, refused_at| OwnSessionKey {
+    let key = |writer, refused_at| StoredSessionKey {
         writer,
         was_read: true,
         refused_at,
@@ -605,7 +605,7 @@ fn level_16_has_its_golden_bytes() {
     let own_key = Session {
         own_key: Some(key(
             SessionWriter::Unknown(()),
-            Some(Moment(1_767_261_600_000)),
+            Some(Timestamp(1_767_261_600_000)),
         )),
         ..session(None)
     };
@@ -633,7 +633,7 @@ fn level_16_has_its_golden_bytes() {
             drawn_at: at,
             command: commands[0].clone(),
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     let data = state.rows().find(|(key, _)| key[0] == 23);
@@ -722,7 +722,7 @@ fn level_20_has_its_golden_bytes() {
         cluster: ClusterId(0x7f3a_c210),
         index: 3,
         first_index: 2,
-        at: Moment(1_767_261_600_000),
+        at: Timestamp(1_767_261_600_000),
         node_id: 1,
         is_of_admin: true,
         revoked: Revoked {
@@ -766,7 +766,7 @@ fn level_20_has_its_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     let rows = state.rows().filter(|(key, _)| key[0] == 24);
@@ -788,7 +788,7 @@ fn commands_of_level_21() -> Vec<Command> {
             values: vec![value],
         })
     };
-    let theft = Command::EndStolen(EndStolen {
+    let theft = Command::RevokeExposed(RevokeExposed {
         keep_sessions: true,
         given_away: Some(GivenAway {
             rev_below: 2,
@@ -845,7 +845,7 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
     };
     let login = |n, sid| {
         Command::Start(Start {
-            link: Some(provider.link("ada", Some(sid), Moment(1_000))),
+            link: Some(provider.link("ada", Some(sid), Timestamp(1_000))),
             ..start(n, "ada")
         })
     };
@@ -872,11 +872,11 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
         Command::LogOut(ProviderLogout {
             provider: index,
             subjects: provider.logged_out(Some("ada"), Some("ended")),
-            issued_at: Moment(2_000),
+            issued_at: Timestamp(2_000),
             unlinked: Some(UnlinkedSessions {
                 application: text("shop"),
                 user_id: text("ada"),
-                started_by: Moment(3_000),
+                started_by: Timestamp(3_000),
             }),
             reason: text("logout"),
             sid: None,
@@ -910,8 +910,8 @@ fn commands_of_cas() -> Vec<Command> {
         fingerprint: [n; 32],
         name: format!("CA {n}"),
         pem: "pem".to_owned(),
-        created_at: Moment(1),
-        expires_at: Moment(2),
+        created_at: Timestamp(1),
+        expires_at: Timestamp(2),
         key: SealedSecret {
             secret_id,
             ..sealed()
@@ -1019,7 +1019,7 @@ fn commands_of_stores() -> Vec<Command> {
             device: Some(r#"{"user_agent":"curl"}"#.to_owned()),
             origin: Some(ImportOrigin {
                 source: 5,
-                expires_at: Some(Moment(6)),
+                expires_at: Some(Timestamp(6)),
             }),
         },
     };
@@ -1041,7 +1041,7 @@ fn commands_of_stores() -> Vec<Command> {
             keys: SetKeyRules::default(),
         }),
         Command::Reread(Reread {
-            walk: 3,
+            reindex: 3,
             sessions: vec![session],
             next: Some(8),
         }),
@@ -1056,7 +1056,7 @@ fn commands_of_stores() -> Vec<Command> {
                 Excluded::Key(TokenHash([6; 32])),
                 Excluded::All(()),
             ],
-            before: Some(Moment(4)),
+            before: Some(Timestamp(4)),
         }),
     ]
 }
@@ -1077,7 +1077,7 @@ fn level_21_has_its_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         };
         state.apply(index, at, request);
     }
@@ -1102,7 +1102,7 @@ fn level_22_has_its_golden_bytes() {
         drawn_at: state.last_at(),
         command: Command::Note(1),
         idempotency: None,
-        ticket: Some(Ticket {
+        sequence_id: Some(WriteSequenceId {
             proposer: 7,
             number: 5,
             oldest_open: 3,
@@ -1124,7 +1124,7 @@ fn level_22_has_its_golden_bytes() {
             drawn_at: state.last_at(),
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         };
         lines.push(line(request.command.variant(), &request));
         let applied = state.apply(state.last_applied() + 1, state.last_at(), request);
@@ -1243,7 +1243,7 @@ fn commands_of_watched_providers(index: u64) -> Vec<Command> {
             }
             Command::NoteProvider(note) => {
                 note.stream = Some(StreamStatus {
-                    issued_at: Moment(4_000),
+                    issued_at: Timestamp(4_000),
                     is_stopped: true,
                 });
             }
@@ -1286,22 +1286,22 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::AboveCap(86_400_000),
         Refusal::Taken(()),
         Refusal::KeyringChanged(3),
-        Refusal::NextKeyTooYoung(Moment(1_767_261_600_000)),
+        Refusal::NextKeyTooYoung(Timestamp(1_767_261_600_000)),
         Refusal::UnknownSigningKey(()),
         Refusal::PolicyChanged(2),
         Refusal::UnknownApiKey(()),
         Refusal::NameTaken(()),
-        Refusal::InFuture(Moment(1_767_261_600_000)),
+        Refusal::InFuture(Timestamp(1_767_261_600_000)),
         Refusal::OtherBody(()),
         Refusal::TooManyIdempotentWrites(()),
-        Refusal::ClockIsSound(Moment(1_767_261_600_000)),
+        Refusal::ClockIsSound(Timestamp(1_767_261_600_000)),
         Refusal::UnknownInvitation(()),
         Refusal::InvitationClosed(()),
         Refusal::UnknownApplication(()),
         Refusal::ApplicationExists(()),
         Refusal::AudienceTaken(()),
         Refusal::ApplicationHasApiKeys(()),
-        Refusal::ImportForgotten(Moment(1_767_261_600_000)),
+        Refusal::ImportForgotten(Timestamp(1_767_261_600_000)),
         Refusal::CaChanged(()),
         Refusal::UnknownProvider(()),
         Refusal::ProviderExists("id".to_owned()),
@@ -1310,7 +1310,7 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::WebhookExists(()),
         Refusal::WebhookLacksSecret(()),
         Refusal::ApplicationInUse(()),
-        Refusal::TicketClosed(()),
+        Refusal::SequenceIdClosed(()),
         Refusal::NoCounter(CounterFault::NoInteger(())),
         Refusal::NoCounter(CounterFault::Overflow(())),
     ];
@@ -1379,7 +1379,7 @@ fn parts_of_rows_have_their_golden_bytes() {
 /// A short history of a cluster, which leaves a row of each kind.
 fn eventful() -> State {
     let mut state = State::default();
-    let mut at = Moment(1_767_261_600_000);
+    let mut at = Timestamp(1_767_261_600_000);
     let revoke = |selector| {
         Command::Revoke(Revoke {
             selector,
@@ -1393,7 +1393,7 @@ fn eventful() -> State {
         user_id: "ann".to_owned(),
         except_session_id: Some(SessionId([2; 16])),
     };
-    let story = [
+    let scenario = [
         (0, Command::Init(init())),
         (1, Command::Start(start(1, "bob"))),
         (1, revoke(Selector::SessionId(SessionId([1; 16])))),
@@ -1433,7 +1433,7 @@ fn eventful() -> State {
         ),
         (1, revoke(Selector::User(user))),
     ];
-    for (index, (later_ms, command)) in (1..).zip(story) {
+    for (index, (later_ms, command)) in (1..).zip(scenario) {
         at = at.plus_ms(later_ms);
         state.apply(
             index,
@@ -1443,7 +1443,7 @@ fn eventful() -> State {
                 drawn_at: at,
                 command,
                 idempotency: None,
-                ticket: None,
+                sequence_id: None,
             },
         );
     }
@@ -1462,7 +1462,7 @@ fn eventful() -> State {
             drawn_at: at,
             command,
             idempotency: Some(keyed),
-            ticket: None,
+            sequence_id: None,
         },
     );
     let command = Command::NoteAccepting(NoteAccepting {
@@ -1477,7 +1477,7 @@ fn eventful() -> State {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     let used = UseInvitation {
@@ -1499,7 +1499,7 @@ fn eventful() -> State {
         application: "shop".to_owned(),
         scopes: 5,
         hash: SecretHash([7; 32]),
-        expires_at: Some(Moment(1_769_853_600_000)),
+        expires_at: Some(Timestamp(1_769_853_600_000)),
         by: "root".to_owned(),
     };
     let last = [
@@ -1526,7 +1526,7 @@ fn eventful() -> State {
                 drawn_at: at,
                 command,
                 idempotency: None,
-                ticket: None,
+                sequence_id: None,
             },
         );
     }
@@ -1559,7 +1559,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 18).map(line));
@@ -1569,7 +1569,7 @@ fn rows_have_their_golden_bytes() {
     ));
 
     let mut kinds: BTreeSet<u8> = state.rows().map(|(key, _)| key[0]).collect();
-    let (index, command) = (index + 1, Command::EndStolen(end_stolen()));
+    let (index, command) = (index + 1, Command::RevokeExposed(end_stolen()));
     state.apply(
         index,
         at,
@@ -1578,7 +1578,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] == 20).map(line));
@@ -1593,7 +1593,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 21).map(line));
@@ -1606,7 +1606,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command: Command::ShareAuditLog(()),
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 22).map(line));

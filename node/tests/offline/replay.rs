@@ -9,7 +9,7 @@ mod model;
 
 use curfew_model::command::{Command, Event, Selector, UserSelector};
 use curfew_model::domain::{
-    Cause, LogIndex, Moment, RevocationEntry, SecretHash, Session, SessionStatus,
+    Cause, LogIndex, RevocationEntry, SecretHash, Session, SessionStatus, Timestamp,
 };
 use curfew_state::{Loader, State, digest_of};
 use log::{ReplayEntry, SCOPES, apply, logs, name, replay, user_id};
@@ -77,8 +77,8 @@ fn assert_same(one: &State, other: &State) {
         assert_eq!(one.still_opens(&hash, now), other.still_opens(&hash, now));
     }
     assert_eq!(
-        one.due(Moment(u64::MAX), usize::MAX),
-        other.due(Moment(u64::MAX), usize::MAX)
+        one.due(Timestamp(u64::MAX), usize::MAX),
+        other.due(Timestamp(u64::MAX), usize::MAX)
     );
 }
 
@@ -136,21 +136,21 @@ proptest! {
     #[test]
     fn feed_retains_every_revocation_until_it_expires(log in logs(LOG_MAX)) {
         let mut state = State::default();
-        let mut told: Vec<Arc<RevocationEntry>> = Vec::new();
+        let mut reported: Vec<Arc<RevocationEntry>> = Vec::new();
         for entry in &log {
             let floor = state.revocations_floor();
             for event in apply(&mut state, entry).map(|it| it.events).unwrap_or_default() {
                 if let Event::Revoked(revoked) = event {
                     prop_assert_eq!((revoked.index, revoked.at), (entry.index, state.last_at()));
                     prop_assert!(!revoked.revocations.is_empty());
-                    told.push(revoked);
+                    reported.push(revoked);
                 }
             }
             prop_assert!(state.revocations_floor() >= floor);
-            for gone in told.extract_if(.., |it| it.index <= state.revocations_floor()) {
+            for gone in reported.extract_if(.., |it| it.index <= state.revocations_floor()) {
                 prop_assert!(gone.until < state.last_at(), "a revocation was forgotten early");
             }
-            prop_assert_eq!(&state.revocations_after(0, LogIndex::MAX, usize::MAX), &told);
+            prop_assert_eq!(&state.revocations_after(0, LogIndex::MAX, usize::MAX), &reported);
         }
     }
 
@@ -234,7 +234,7 @@ fn compare(state: &State, model: &Model) {
         );
     }
     for ago_ms in [0, 1_000, 20_000] {
-        let selector = Selector::IssuedBefore(Moment(now.0.saturating_sub(ago_ms)));
+        let selector = Selector::IssuedBefore(Timestamp(now.0.saturating_sub(ago_ms)));
         assert_eq!(
             state.count_revocable(&selector, now),
             model.revocable(&selector).len() as u64

@@ -7,8 +7,8 @@ use curfew_model::command::{
     Command, Init, Outcome, Refusal, Request, RetireSigningKeys, RotateSigningKey,
 };
 use curfew_model::domain::{
-    Alg, ClusterId, CommandId, Keyring, Moment, Policy, SecretHash, SigningKeyRecord,
-    SigningKeyState, WrappedSigningKey,
+    Alg, ClusterId, CommandId, Keyring, Policy, SecretHash, SigningKeyRecord, SigningKeyState,
+    Timestamp, WrappedSigningKey,
 };
 use curfew_state::State;
 use proptest::prelude::*;
@@ -29,7 +29,7 @@ fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
         kid,
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(0),
+        created_at: Timestamp(0),
         signs_from: None,
         signed_until: None,
         unpublished_at: None,
@@ -48,10 +48,10 @@ fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
 #[derive(Clone, Copy, Debug)]
 enum RotationStep {
     /// The periodic task of the leader does what is due.
-    Keeper,
+    MaintenanceThread,
     /// Two nodes both act as the leader. Both do what is due according to the state before either
     /// change.
-    TwoKeepers,
+    TwoMaintenanceActors,
     /// An operator asks for a rotation without force.
     Operator,
 }
@@ -59,15 +59,15 @@ enum RotationStep {
 fn acts() -> impl Strategy<Value = Vec<(u64, RotationStep)>> {
     let gaps =
         prop_oneof![4 => 1..5 * SECOND, 4 => SECOND..HOUR, 6 => HOUR..DAY, 1 => DAY..4 * DAY];
-    let act = prop_oneof![6 => Just(RotationStep::Keeper), 2 => Just(RotationStep::TwoKeepers), 2 => Just(RotationStep::Operator)];
+    let act = prop_oneof![6 => Just(RotationStep::MaintenanceThread), 2 => Just(RotationStep::TwoMaintenanceActors), 2 => Just(RotationStep::Operator)];
     prop::collection::vec((gaps, act), 100..400)
 }
 
 struct KeyringCluster {
     state: State,
-    now: Moment,
+    now: Timestamp,
     /// Every keyring, with the time from which on it holds.
-    history: Vec<(Moment, Arc<Keyring>)>,
+    history: Vec<(Timestamp, Arc<Keyring>)>,
     rotations: u64,
 }
 
@@ -82,7 +82,7 @@ impl KeyringCluster {
         };
         let mut cluster = Self {
             state: State::default(),
-            now: Moment(1_767_261_600_000),
+            now: Timestamp(1_767_261_600_000),
             history: Vec::new(),
             rotations: 0,
         };
@@ -106,7 +106,7 @@ impl KeyringCluster {
             drawn_at: self.now,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         };
         let outcome = self.state.apply(index, self.now, request).outcome;
         let keyring = self.state.keyring();
@@ -135,7 +135,7 @@ impl KeyringCluster {
     fn act(&mut self, act: RotationStep) {
         let generation = self.state.keyring().generation;
         match act {
-            RotationStep::Keeper | RotationStep::TwoKeepers
+            RotationStep::MaintenanceThread | RotationStep::TwoMaintenanceActors
                 if self.state.retirement_due(self.now) =>
             {
                 assert_eq!(
@@ -143,11 +143,11 @@ impl KeyringCluster {
                     Outcome::Done(())
                 );
             }
-            RotationStep::Keeper if self.state.rotation_due(self.now) => {
+            RotationStep::MaintenanceThread if self.state.rotation_due(self.now) => {
                 assert_eq!(self.run(self.rotation("keeper")), Outcome::Done(()));
                 self.rotations += 1;
             }
-            RotationStep::TwoKeepers if self.state.rotation_due(self.now) => {
+            RotationStep::TwoMaintenanceActors if self.state.rotation_due(self.now) => {
                 let (one, other) = (self.rotation("one"), self.rotation("other"));
                 assert_eq!(self.run(one), Outcome::Done(()));
                 self.now = self.now.plus_ms(3 * SECOND);
@@ -252,9 +252,9 @@ fn keys_rotate_on_schedule_for_months() {
     for hour in 0..24 * 185 {
         cluster.now = cluster.now.plus_ms(HOUR);
         cluster.act(if hour % 7 == 0 {
-            RotationStep::TwoKeepers
+            RotationStep::TwoMaintenanceActors
         } else {
-            RotationStep::Keeper
+            RotationStep::MaintenanceThread
         });
     }
     assert_eq!(cluster.rotations, 18, "every ten days for half a year");

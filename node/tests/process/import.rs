@@ -430,7 +430,9 @@ impl Server {
     fn ask(&self, command: &str) -> String {
         let words: Vec<_> = command.split(' ').collect();
         match &self.password {
-            Some(key) => RedisClient::log_in(self.at, key).ask_surely(&words).text(),
+            Some(key) => RedisClient::log_in(self.at, key)
+                .ask_until_applied(&words)
+                .text(),
             None => RedisClient::open(self.at)
                 .ask(&words)
                 .map(|reply| reply.text())

@@ -319,7 +319,7 @@ fn verifier_follows_a_node_over_https() {
     let verified = wait_until("the JWT is accepted", || verifier.verify(jwt).ok());
     assert_eq!(verified.claims().user_id, "ada");
 
-    let (tell, told) = mpsc::channel();
+    let (tell, reported) = mpsc::channel();
     let _stranger = builder()
         .ca_pem(new_ca().1)
         .observer(move |fact| drop(tell.send(fact.clone())))
@@ -327,7 +327,7 @@ fn verifier_follows_a_node_over_https() {
         .expect("a verifier");
     // Other facts may come first, for example that the keys are missing.
     wait_until("the CA is named", || {
-        let fact = told.recv_timeout(DEADLINE).expect("a fact");
+        let fact = reported.recv_timeout(DEADLINE).expect("a fact");
         matches!(
             fact,
             Fact::Lost {

@@ -221,9 +221,9 @@ struct ProblemCode {
 
 fn read(status: u16, body: &[u8], verified: &Verified) -> Said {
     match status {
-        200 => serde_json::from_slice(body).map_or(Said::Nothing, |told: Authenticated| {
-            let newest = told.session_jwt.as_deref().map_or(0, last_change);
-            if !speaks_of(&told.session, verified) {
+        200 => serde_json::from_slice(body).map_or(Said::Nothing, |received: Authenticated| {
+            let newest = received.session_jwt.as_deref().map_or(0, last_change);
+            if !speaks_of(&received.session, verified) {
                 Said::Nothing
             } else if newest > jwt::last_change(&verified.claims().all) {
                 Said::Ended(Refused::changed())
@@ -231,9 +231,8 @@ fn read(status: u16, body: &[u8], verified: &Verified) -> Said {
                 Said::Active
             }
         }),
-        401 => {
-            serde_json::from_slice(body).map_or(Said::Nothing, |told: ProblemCode| ended(told.code))
-        }
+        401 => serde_json::from_slice(body)
+            .map_or(Said::Nothing, |received: ProblemCode| ended(received.code)),
         403 => Said::KeyRefused,
         _ => Said::Nothing,
     }

@@ -2,10 +2,10 @@
 //! while sending acknowledgements.
 
 use super::http::{HEAD_MAX, HEAD_MIN, HttpResponse, lost};
-use super::nodes::{Left, Nodes, patience};
+use super::nodes::{Left, Nodes, time_limit};
 use super::open::{Happened, Open, Pages, UnderWay};
 use super::url::url;
-use super::{Shared, chance, scout, wait};
+use super::{Shared, chance, probe, wait};
 use crate::fact::Loss;
 use crate::feed::{AckDue, Due, FeedError, LIST_BODY_MAX_BYTES, News, Tracker};
 use crate::status::StatusBoard;
@@ -35,7 +35,7 @@ const LIST_RETRY: Duration = Duration::from_millis(200);
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The longest patience with heartbeats that renew nothing. The patience grows while no node is
 /// better.
-const PATIENCE_MAX: Duration = Duration::from_secs(8);
+const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 /// The longest response to an acknowledgement, in bytes.
 const ACKED_MAX_BYTES: usize = 64 * 1024;
 
@@ -185,7 +185,7 @@ impl Follow {
         // The page may come from another cluster, which has other keys.
         self.shared.look_for_keys();
         pages.count += 1;
-        pages.told += page.revocations;
+        pages.received += page.revocations;
         if page.next_cursor.is_some() {
             if pages.count >= PAGES_MAX || page.next_cursor == pages.cursor {
                 return Err(Loss::Malformed(
@@ -195,7 +195,9 @@ impl Follow {
             pages.cursor = page.next_cursor;
             return Ok(false);
         }
-        self.shared.common.say(&Fact::Listed { count: pages.told });
+        self.shared.common.say(&Fact::Listed {
+            count: pages.received,
+        });
         self.show();
         Ok(true)
     }
@@ -255,8 +257,8 @@ impl Follow {
                 .core
                 .lease()
                 .map_or(u64::MAX, |lease| lease.max_staleness_ms());
-            open.patience = patience(open.heartbeat, Duration::from_millis(max_staleness_ms));
-            open.silence.set(open.patience);
+            open.time_limit = time_limit(open.heartbeat, Duration::from_millis(max_staleness_ms));
+            open.silence.set(open.time_limit);
             open.is_silent = false;
         }
         if !open.greeted && self.tracker.subscriber().is_some() {
@@ -380,7 +382,7 @@ impl Follow {
             open.search = None;
         } else if open.search.is_none() {
             let position = self.tracker.position().map(ToString::to_string);
-            let search = scout::better_node(self.shared.clone(), nodes.in_turn(), position);
+            let search = probe::better_node(self.shared.clone(), nodes.in_turn(), position);
             open.search = Some(Box::pin(search));
         }
     }
@@ -392,10 +394,10 @@ impl Follow {
             .renewed()
             .map_or(0, |renewed| renewed.boot_us)
             .max(open.opened_us);
-        let patience = (open.patience * (1 << self.not_fresh.min(8)))
-            .min(PATIENCE_MAX)
-            .max(open.patience);
-        Duration::from_micros(self.now_us().saturating_sub(renewed_us)) > patience
+        let time_limit = (open.time_limit * (1 << self.not_fresh.min(8)))
+            .min(SILENCE_TIMEOUT_MAX)
+            .max(open.time_limit);
+        Duration::from_micros(self.now_us().saturating_sub(renewed_us)) > time_limit
     }
 
     /// Whether the age of our knowledge has reached five eighths of `max_staleness`. A node that
@@ -405,7 +407,7 @@ impl Follow {
         let now = self.shared.common.core.reading();
         self.shared.common.core.lease().is_some_and(|lease| {
             let old = Duration::from_millis(lease.max_staleness_ms()) * 5 / 8;
-            Duration::from_micros(lease.age_us(now)) > old.max(open.patience)
+            Duration::from_micros(lease.age_us(now)) > old.max(open.time_limit)
         })
     }
 

@@ -8,7 +8,7 @@ mod http;
 mod jwks;
 mod nodes;
 mod open;
-mod scout;
+mod probe;
 mod seldom_woken;
 mod shared;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]

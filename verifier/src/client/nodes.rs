@@ -19,7 +19,7 @@ const REFUSED_MIN: Duration = Duration::from_secs(10);
 const REFUSED_MAX: Duration = Duration::from_secs(60);
 /// The verifier looks for a better node when three heartbeats in a row are missing or renew nothing,
 /// but not before this time, unless `max_staleness` is too short for that.
-pub(super) const PATIENCE_MIN: Duration = Duration::from_secs(1);
+pub(super) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How late any heartbeat may be.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
@@ -119,9 +119,9 @@ impl Nodes {
 /// How long a node may send nothing that keeps the verifier fresh. After half of `max_staleness`,
 /// the verifier looks for another node, while its lease is still valid. But it always waits for a
 /// heartbeat that is only late.
-pub(super) fn patience(heartbeat: Duration, max_staleness: Duration) -> Duration {
+pub(super) fn time_limit(heartbeat: Duration, max_staleness: Duration) -> Duration {
     (heartbeat * 3)
-        .max(PATIENCE_MIN)
+        .max(SILENCE_TIMEOUT_MIN)
         .min(max_staleness / 2)
         .max(heartbeat + LATE_MAX)
 }
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn silent_node_is_left_before_the_lease_ends() {
-        for (heartbeat_ms, max_staleness_ms, patience_ms) in [
+        for (heartbeat_ms, max_staleness_ms, time_limit_ms) in [
             (250, 2_000, 1_000),
             (250, 60_000, 1_000),
             (1_000, 60_000, 3_000),
@@ -155,13 +155,13 @@ mod tests {
             (1_000, 1_800, 1_500),
             (10_000, 10_800, 10_500),
         ] {
-            let patience = patience(
+            let time_limit = time_limit(
                 Duration::from_millis(heartbeat_ms),
                 Duration::from_millis(max_staleness_ms),
             );
             assert_eq!(
-                patience,
-                Duration::from_millis(patience_ms),
+                time_limit,
+                Duration::from_millis(time_limit_ms),
                 "{heartbeat_ms} of {max_staleness_ms}"
             );
         }

@@ -2,7 +2,7 @@
 
 use super::chance;
 use super::http::HttpResponse;
-use super::nodes::PATIENCE_MIN;
+use super::nodes::SILENCE_TIMEOUT_MIN;
 use super::wait::Alarm;
 use crate::fact::Loss;
 use reqwest::Response;
@@ -27,7 +27,7 @@ pub(super) struct Pages {
     pub(super) cursor: Option<String>,
     pub(super) count: usize,
     /// How many revocations the pages had.
-    pub(super) told: usize,
+    pub(super) received: usize,
 }
 
 /// An open stream. At most one acknowledgement and one page of the list are in progress.
@@ -41,7 +41,7 @@ pub(super) struct Open {
     /// The heartbeat interval that the node promises.
     pub(super) heartbeat: Duration,
     /// How long the stream may be silent, or renew nothing.
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
     /// Rings when the stream has been silent for too long.
     pub(super) silence: Alarm,
     /// Whether `silence` has rung since the last event.
@@ -66,14 +66,14 @@ pub(super) struct Open {
 impl Open {
     pub(super) fn new(node: Arc<str>, response: Response, opened_us: u64) -> Self {
         let mut silence = Alarm::default();
-        silence.set(PATIENCE_MIN);
+        silence.set(SILENCE_TIMEOUT_MIN);
         Self {
             node,
             response,
             opened_us,
             greeted: false,
             heartbeat: Duration::ZERO,
-            patience: PATIENCE_MIN,
+            time_limit: SILENCE_TIMEOUT_MIN,
             silence,
             is_silent: false,
             search: None,

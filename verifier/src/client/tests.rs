@@ -371,12 +371,12 @@ fn broken_connection_to_the_only_node_is_replaced() {
 fn node_with_rare_heartbeats_is_kept() {
     let service = Service::with_nodes(2, |node| node.beats_every(Duration::from_millis(1_200)));
     service.fresh();
-    let told = service.facts_after_ms(5_000);
+    let received = service.facts_after_ms(5_000);
     assert!(
-        !told
+        !received
             .iter()
             .any(|fact| matches!(fact, Fact::Lost { .. } | Fact::Stale)),
-        "{told:?}"
+        "{received:?}"
     );
     assert!(service.verifier.status().fresh);
 }

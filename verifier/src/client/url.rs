@@ -51,14 +51,14 @@ mod tests {
 
     #[test]
     fn query_values_are_escaped() {
-        let told = url(
+        let received = url(
             "http://host:7410/base",
             "/v1/revocations",
             &[("after", "7f3ac210.4711"), ("cursor", "a&b=c d")],
         )
         .unwrap();
         assert_eq!(
-            told.as_str(),
+            received.as_str(),
             "http://host:7410/base/v1/revocations?after=7f3ac210.4711&cursor=a%26b%3Dc+d"
         );
     }

@@ -8,13 +8,13 @@ use crate::memory::Scope;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-struct CoreStory {
+struct CoreScenario {
     clock: Arc<SetClock>,
     signer: Signer,
     core: Core,
 }
 
-impl CoreStory {
+impl CoreScenario {
     fn new(settings: Settings) -> Self {
         let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
         let core = fresh_core(&clock, &signer, settings);
@@ -68,10 +68,10 @@ const STALE: Result<(), Refused> = Err(Refused::Stale {
 
 #[test]
 fn accepted_jwt_has_all_its_claims() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "user-1", 7);
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "user-1", 7);
     for _ in 0..2 {
-        let verified = story.core.verify(&jwt).unwrap();
+        let verified = scenario.core.verify(&jwt).unwrap();
         let said = verified.claims();
         assert_eq!(
             (
@@ -92,7 +92,7 @@ fn accepted_jwt_has_all_its_claims() {
         );
         assert_eq!(said.audience[0], "curfew");
     }
-    assert_eq!(story.core.seen_len(), 1);
+    assert_eq!(scenario.core.seen_len(), 1);
 }
 
 #[test]
@@ -126,18 +126,18 @@ fn revoked_jwt_is_refused_cached_or_not() {
         }),
     ];
     for (name, ends) in table {
-        let story = CoreStory::new(settings());
-        let (seen, unseen) = (story.jwt(1, "user-1", 7), story.jwt(1, "user-1", 7));
-        assert_eq!(story.verdict(&seen), Ok(()), "{name}");
+        let scenario = CoreScenario::new(settings());
+        let (seen, unseen) = (scenario.jwt(1, "user-1", 7), scenario.jwt(1, "user-1", 7));
+        assert_eq!(scenario.verdict(&seen), Ok(()), "{name}");
         let (scope, refused) = ends();
-        story.remember(scope);
+        scenario.remember(scope);
         assert_eq!(
-            story.verdict(&seen),
+            scenario.verdict(&seen),
             Err(refused.clone()),
             "{name}, seen before"
         );
         assert_eq!(
-            story.verdict(&unseen),
+            scenario.verdict(&unseen),
             Err(refused),
             "{name}, not seen before"
         );
@@ -146,8 +146,8 @@ fn revoked_jwt_is_refused_cached_or_not() {
 
 #[test]
 fn other_revocations_do_not_end_a_jwt() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "user-1", 7);
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "user-1", 7);
     for scope in [
         Scope::Session(session(2)),
         Scope::User {
@@ -168,8 +168,8 @@ fn other_revocations_do_not_end_a_jwt() {
         Scope::All { rev_below: 7 },
         Scope::Key { kid: "k2".into() },
     ] {
-        story.remember(scope.clone());
-        assert_eq!(story.verdict(&jwt), Ok(()), "{scope:?}");
+        scenario.remember(scope.clone());
+        assert_eq!(scenario.verdict(&jwt), Ok(()), "{scope:?}");
     }
 }
 
@@ -204,14 +204,14 @@ fn nothing_is_accepted_without_a_valid_lease() {
 
 #[test]
 fn wall_clock_reveals_a_paused_machine() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.clock.set_wall_ms(NOW_SECONDS * 1000 + 101);
-    assert_eq!(story.verdict(&jwt), STALE);
-    story.beat();
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.clock.set_wall_ms(NOW_SECONDS * 1000 + 101);
+    assert_eq!(scenario.verdict(&jwt), STALE);
+    scenario.beat();
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Ok(()),
         "the next beat is of the new time"
     );
@@ -219,42 +219,42 @@ fn wall_clock_reveals_a_paused_machine() {
 
 #[test]
 fn accept_until_respects_revocations_and_its_end() {
-    let story = CoreStory::new(Settings {
+    let scenario = CoreScenario::new(Settings {
         stale: StaleMode::AcceptUntil(Duration::from_secs(60)),
         ..settings()
     });
-    let (jwt, revoked) = (story.jwt(1, "u", 1), story.jwt(2, "u", 1));
-    story.clock.pass_ms(1_998 + 59_999);
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.remember(Scope::Session(session(2)));
+    let (jwt, revoked) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
+    scenario.clock.pass_ms(1_998 + 59_999);
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.remember(Scope::Session(session(2)));
     assert_eq!(
-        story.verdict(&revoked),
+        scenario.verdict(&revoked),
         Err(Refused::Revoked),
         "what is known counts"
     );
-    story.clock.pass_ms(1);
+    scenario.clock.pass_ms(1);
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Stale {
             retry_after_seconds: 5
         })
     );
 
-    let story = CoreStory::new(Settings {
+    let scenario = CoreScenario::new(Settings {
         stale: StaleMode::AcceptUntil(Duration::from_secs(60)),
         ..settings()
     });
-    let jwt = story.jwt(1, "u", 1);
-    story.clock.pass_ms(5_000);
-    story.clock.set_wall_ms(NOW_SECONDS * 1000 + 59_000);
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario.clock.pass_ms(5_000);
+    scenario.clock.set_wall_ms(NOW_SECONDS * 1000 + 59_000);
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Ok(()),
         "a pause that only the wall shows counts by the wall"
     );
-    story.clock.pass_ms(1_000);
+    scenario.clock.pass_ms(1_000);
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Stale {
             retry_after_seconds: 5
         })
@@ -264,7 +264,7 @@ fn accept_until_respects_revocations_and_its_end() {
             stale: StaleMode::AcceptUntil(Duration::from_secs(60)),
             ..settings()
         },
-        story.clock.clone(),
+        scenario.clock.clone(),
     );
     assert_eq!(
         core.verify(&jwt).map(drop),
@@ -275,63 +275,63 @@ fn accept_until_respects_revocations_and_its_end() {
 
 #[test]
 fn expired_jwt_is_refused_cached_or_not() {
-    let story = CoreStory::new(settings());
-    let (jwt, unseen) = (story.jwt(1, "u", 1), story.jwt(1, "u", 1));
-    story.pass_seconds(304);
-    assert_eq!(story.verdict(&jwt), Ok(()), "leeway");
-    story.pass_seconds(1);
-    assert_eq!(story.verdict(&jwt), Err(Refused::Expired), "seen");
-    assert_eq!(story.verdict(&unseen), Err(Refused::Expired), "not seen");
-    story.pass_seconds(SWEEPS as u64);
-    assert_eq!(story.core.seen_len(), 0, "what has expired is dropped");
+    let scenario = CoreScenario::new(settings());
+    let (jwt, unseen) = (scenario.jwt(1, "u", 1), scenario.jwt(1, "u", 1));
+    scenario.pass_seconds(304);
+    assert_eq!(scenario.verdict(&jwt), Ok(()), "leeway");
+    scenario.pass_seconds(1);
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired), "seen");
+    assert_eq!(scenario.verdict(&unseen), Err(Refused::Expired), "not seen");
+    scenario.pass_seconds(SWEEPS as u64);
+    assert_eq!(scenario.core.seen_len(), 0, "what has expired is dropped");
 }
 
 /// The wall clock is first ten minutes slow, then ten minutes fast.
 #[test]
 fn larger_of_wall_and_cluster_time_counts() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    story
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, story.core.reading());
-    story.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
-    story.pass_seconds(300);
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.pass_seconds(6);
+        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+    scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
+    scenario.pass_seconds(300);
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.pass_seconds(6);
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Expired),
         "by what was told, and the own time since"
     );
-    story.core.forget_time();
+    scenario.core.forget_time();
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Expired),
         "until a node has told another, what it told holds"
     );
-    story
+    scenario
         .core
-        .tell_time((NOW_SECONDS - 700) * 1000, story.core.reading());
+        .tell_time((NOW_SECONDS - 700) * 1000, scenario.core.reading());
     assert!(
-        matches!(story.verdict(&jwt), Err(Refused::Stale { .. })),
+        matches!(scenario.verdict(&jwt), Err(Refused::Stale { .. })),
         "by that time much may be good that was forgotten"
     );
-    story.beat();
+    scenario.beat();
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Invalid(JwtError::IssuedInFuture)),
         "by the wall, which is ahead of it"
     );
 
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    story
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, story.core.reading());
-    story.clock.set_wall_ms((NOW_SECONDS + 600) * 1000);
-    story.beat();
+        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+    scenario.clock.set_wall_ms((NOW_SECONDS + 600) * 1000);
+    scenario.beat();
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Expired),
         "too early is safe"
     );
@@ -341,24 +341,24 @@ fn larger_of_wall_and_cluster_time_counts() {
 /// verifier would accept a JWT whose revocation it has deleted.
 #[test]
 fn slow_wall_clock_revives_no_revoked_jwt() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    story.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
-    story
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
+    scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, story.core.reading());
-    story.beat();
-    story.remember(Scope::Session(session(1)));
-    assert_eq!(story.verdict(&jwt), Err(Refused::Revoked));
+        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+    scenario.beat();
+    scenario.remember(Scope::Session(session(1)));
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Revoked));
     let mut passed = 0;
-    while !story.core.memory().is_empty() {
+    while !scenario.core.memory().is_empty() {
         passed += 1;
-        story.clock.pass_ms(1_000);
-        story
+        scenario.clock.pass_ms(1_000);
+        scenario
             .core
-            .tell_time((NOW_SECONDS + passed) * 1000, story.core.reading());
-        story.beat();
-        let verdict = story.verdict(&jwt);
+            .tell_time((NOW_SECONDS + passed) * 1000, scenario.core.reading());
+        scenario.beat();
+        let verdict = scenario.verdict(&jwt);
         assert!(
             matches!(verdict, Err(Refused::Revoked | Refused::Expired)),
             "after {passed} s: {verdict:?}"
@@ -369,78 +369,82 @@ fn slow_wall_clock_revives_no_revoked_jwt() {
         (kept..=kept + SWEEPS as u64).contains(&passed),
         "forgotten after {passed} s"
     );
-    assert_eq!(story.verdict(&jwt), Err(Refused::Expired));
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
 }
 
 #[test]
 fn late_message_does_not_set_time_back() {
-    let story = CoreStory::new(settings());
-    story.clock.set_wall_ms(0);
-    let jwt = story.jwt(1, "u", 1);
-    story.beat();
-    let tell = |seconds: u64| story.core.tell_time(seconds * 1000, story.core.reading());
+    let scenario = CoreScenario::new(settings());
+    scenario.clock.set_wall_ms(0);
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario.beat();
+    let tell = |seconds: u64| {
+        scenario
+            .core
+            .tell_time(seconds * 1000, scenario.core.reading())
+    };
     tell(NOW_SECONDS + 305);
-    assert_eq!(story.verdict(&jwt), Err(Refused::Expired));
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
     tell(NOW_SECONDS + 290);
-    assert_eq!(story.verdict(&jwt), Err(Refused::Expired));
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
     tell(NOW_SECONDS + 100);
     assert!(
-        matches!(story.verdict(&jwt), Err(Refused::Stale { .. })),
+        matches!(scenario.verdict(&jwt), Err(Refused::Stale { .. })),
         "what it has forgotten may be good by this time"
     );
-    story.beat();
-    assert_eq!(story.verdict(&jwt), Ok(()));
+    scenario.beat();
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
     tell(NOW_SECONDS + 310);
-    assert_eq!(story.verdict(&jwt), Err(Refused::Expired));
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
 }
 
 #[test]
 fn withdrawn_key_is_remembered_while_published() {
-    let story = CoreStory::new(settings());
-    story.beat();
-    let jwt = story.jwt(1, "u", 1);
-    let published = story
+    let scenario = CoreScenario::new(settings());
+    scenario.beat();
+    let jwt = scenario.jwt(1, "u", 1);
+    let published = scenario
         .core
         .keys()
         .kids()
         .map(str::to_owned)
         .collect::<Vec<_>>();
     let kid = published.first().expect("it has a key").clone();
-    story.remember(Scope::Key { kid });
+    scenario.remember(Scope::Key { kid });
     // Much longer than the revocation asks to be kept.
     for _ in 0..SWEEPS + 900 {
-        story.clock.pass_ms(1_000);
-        story.beat();
+        scenario.clock.pass_ms(1_000);
+        scenario.beat();
     }
-    assert_eq!(story.verdict(&jwt), Err(Refused::KeyWithdrawn));
-    story.core.set_keys(Keys::default());
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::KeyWithdrawn));
+    scenario.core.set_keys(Keys::default());
     for _ in 0..SWEEPS {
-        story.clock.pass_ms(1_000);
-        story.beat();
+        scenario.clock.pass_ms(1_000);
+        scenario.beat();
     }
-    assert!(story.core.memory().is_empty(), "it is published no more");
+    assert!(scenario.core.memory().is_empty(), "it is published no more");
 }
 
 /// A thread may be suspended between the proof of freshness and the lookup. If the revocation is
 /// deleted in the meantime, the JWT must still not be accepted.
 #[test]
 fn lookup_counts_only_in_a_complete_memory() {
-    let story = CoreStory::new(settings());
-    story.beat();
+    let scenario = CoreScenario::new(settings());
+    scenario.beat();
     let (memory, before, clears) = (
-        story.core.memory(),
-        story
+        scenario.core.memory(),
+        scenario
             .core
             .lease()
             .unwrap()
-            .check(story.core.reading())
+            .check(scenario.core.reading())
             .unwrap(),
-        story.core.memory().clears(),
+        scenario.core.memory().clears(),
     );
     assert!(memory.has_kept(&before, clears));
     let later = |ms: u64| {
-        story.clock.pass_ms(ms);
-        story.core.reading()
+        scenario.clock.pass_ms(ms);
+        scenario.core.reading()
     };
     memory.sweep(later(9_000), 0);
     assert!(
@@ -449,12 +453,12 @@ fn lookup_counts_only_in_a_complete_memory() {
     );
     memory.sweep(later(2_000), 0);
     assert!(!memory.has_kept(&before, clears));
-    story.beat();
-    let before = story
+    scenario.beat();
+    let before = scenario
         .core
         .lease()
         .unwrap()
-        .check(story.core.reading())
+        .check(scenario.core.reading())
         .unwrap();
     assert!(memory.has_kept(&before, clears));
     memory.clear();
@@ -463,112 +467,119 @@ fn lookup_counts_only_in_a_complete_memory() {
 
 #[test]
 fn unknown_key_is_refused_after_one_fetch() {
-    let story = CoreStory::new(settings());
+    let scenario = CoreScenario::new(settings());
     let next = Signer::new("ES256", "k2");
     let jwt = next.jwt(&claims(session(1), "u", 1));
-    assert!(!story.core.keys_wanted());
-    assert_eq!(story.verdict(&jwt), STALE);
+    assert!(!scenario.core.keys_wanted());
+    assert_eq!(scenario.verdict(&jwt), STALE);
     // A key set whose fetch began before the request does not answer it.
-    story
+    scenario
         .core
-        .set_keys(Keys::from_jwks(jwks(&[&story.signer]).as_bytes()).unwrap());
-    assert_eq!(story.verdict(&jwt), STALE);
+        .set_keys(Keys::from_jwks(jwks(&[&scenario.signer]).as_bytes()).unwrap());
+    assert_eq!(scenario.verdict(&jwt), STALE);
     assert!(
-        story.core.keys_wanted() && !story.core.keys_wanted(),
+        scenario.core.keys_wanted() && !scenario.core.keys_wanted(),
         "once"
     );
-    assert_eq!(story.verdict(&jwt), STALE, "it is under way");
-    story
+    assert_eq!(scenario.verdict(&jwt), STALE, "it is under way");
+    scenario
         .core
-        .set_keys(Keys::from_jwks(jwks(&[&story.signer]).as_bytes()).unwrap());
-    assert_eq!(story.verdict(&jwt), Err(Refused::UnknownKey));
-    assert!(!story.core.keys_wanted());
-    story.pass_seconds(30);
+        .set_keys(Keys::from_jwks(jwks(&[&scenario.signer]).as_bytes()).unwrap());
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
+    assert!(!scenario.core.keys_wanted());
+    scenario.pass_seconds(30);
     assert_eq!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         STALE,
         "after half a minute it is asked for again"
     );
-    assert!(story.core.keys_wanted());
-    story
+    assert!(scenario.core.keys_wanted());
+    scenario
         .core
-        .set_keys(Keys::from_jwks(jwks(&[&story.signer, &next]).as_bytes()).unwrap());
-    assert_eq!(story.verdict(&jwt), Ok(()));
+        .set_keys(Keys::from_jwks(jwks(&[&scenario.signer, &next]).as_bytes()).unwrap());
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
 }
 
 /// Between a change of the keys and their arrival, no valid JWT is called invalid, even if another
 /// unknown key came shortly before.
 #[test]
 fn unknown_key_is_stale_until_new_keys_arrive() {
-    let story = CoreStory::new(settings());
+    let scenario = CoreScenario::new(settings());
     let next = Signer::new("ES256", "k2");
     let jwt = next.jwt(&claims(session(1), "u", 1));
     let fetched = |signers: &[&Signer]| {
-        assert!(story.core.keys_wanted());
-        story
+        assert!(scenario.core.keys_wanted());
+        scenario
             .core
             .set_keys(Keys::from_jwks(jwks(signers).as_bytes()).unwrap());
     };
-    assert_eq!(story.verdict(&jwt), STALE);
-    fetched(&[&story.signer]);
-    assert_eq!(story.verdict(&jwt), Err(Refused::UnknownKey));
-    story.core.keys_changed();
-    assert_eq!(story.verdict(&jwt), STALE);
-    fetched(&[&story.signer, &next]);
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.core.clear();
-    story.beat();
-    assert_eq!(story.verdict(&jwt), STALE, "another cluster has other keys");
-    fetched(&[&story.signer]);
-    assert_eq!(story.verdict(&jwt), Err(Refused::UnknownKey));
+    assert_eq!(scenario.verdict(&jwt), STALE);
+    fetched(&[&scenario.signer]);
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
+    scenario.core.keys_changed();
+    assert_eq!(scenario.verdict(&jwt), STALE);
+    fetched(&[&scenario.signer, &next]);
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.core.clear();
+    scenario.beat();
+    assert_eq!(
+        scenario.verdict(&jwt),
+        STALE,
+        "another cluster has other keys"
+    );
+    fetched(&[&scenario.signer]);
+    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
 }
 
 #[test]
 fn withdrawn_key_comes_before_expiry() {
-    let story = CoreStory::new(settings());
-    let (seen, unseen) = (story.jwt(1, "u", 1), story.jwt(2, "u", 1));
-    assert_eq!(story.verdict(&seen), Ok(()));
-    story.remember(Scope::Key { kid: "k1".into() });
-    story.pass_seconds(306);
+    let scenario = CoreScenario::new(settings());
+    let (seen, unseen) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
+    assert_eq!(scenario.verdict(&seen), Ok(()));
+    scenario.remember(Scope::Key { kid: "k1".into() });
+    scenario.pass_seconds(306);
     assert_eq!(
-        (story.verdict(&seen), story.verdict(&unseen)),
+        (scenario.verdict(&seen), scenario.verdict(&unseen)),
         (Err(Refused::KeyWithdrawn), Err(Refused::KeyWithdrawn))
     );
 }
 
 #[test]
 fn removed_key_invalidates_cached_jwts() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    assert_eq!(story.verdict(&jwt), Ok(()));
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
     let other = Signer::new("ES256", "k2");
-    story
+    scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&other]).as_bytes()).unwrap());
-    assert_eq!(story.verdict(&jwt), STALE, "the key may come again");
+    assert_eq!(scenario.verdict(&jwt), STALE, "the key may come again");
     // Another key under the same kid.
     let impostor = Signer::new("ES256", "k1");
-    story
+    scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&impostor]).as_bytes()).unwrap());
     assert!(matches!(
-        story.verdict(&jwt),
+        scenario.verdict(&jwt),
         Err(Refused::Invalid(JwtError::Jws(_)))
     ));
 }
 
 #[test]
 fn only_jwts_of_the_issuer_are_accepted() {
-    let story = CoreStory::new(Settings {
+    let scenario = CoreScenario::new(Settings {
         issuer: None,
         ..settings()
     });
-    let jwt = story.jwt(1, "u", 1);
-    assert_eq!(story.verdict(&jwt), STALE);
-    story.core.set_issuer(ISSUER.to_owned());
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.core.set_issuer("https://other.example".to_owned());
-    assert_eq!(story.verdict(&jwt), Err(Refused::Invalid(JwtError::Issuer)));
+    let jwt = scenario.jwt(1, "u", 1);
+    assert_eq!(scenario.verdict(&jwt), STALE);
+    scenario.core.set_issuer(ISSUER.to_owned());
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.core.set_issuer("https://other.example".to_owned());
+    assert_eq!(
+        scenario.verdict(&jwt),
+        Err(Refused::Invalid(JwtError::Issuer))
+    );
 }
 
 #[test]
@@ -605,23 +616,23 @@ fn full_memory_has_room_after_an_expiry() {
 
 #[test]
 fn another_cluster_starts_from_nothing() {
-    let story = CoreStory::new(settings());
-    let jwt = story.jwt(1, "u", 1);
-    story.remember(Scope::All { rev_below: 1 });
-    story.remember(Scope::Key { kid: "k2".into() });
-    assert_eq!(story.verdict(&jwt), Ok(()));
-    story.core.clear();
-    assert_eq!(story.verdict(&jwt), STALE);
+    let scenario = CoreScenario::new(settings());
+    let jwt = scenario.jwt(1, "u", 1);
+    scenario.remember(Scope::All { rev_below: 1 });
+    scenario.remember(Scope::Key { kid: "k2".into() });
+    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.core.clear();
+    assert_eq!(scenario.verdict(&jwt), STALE);
     assert_eq!(
         (
-            story.core.memory().len(),
-            story.core.seen_len(),
-            story.core.keys().len()
+            scenario.core.memory().len(),
+            scenario.core.seen_len(),
+            scenario.core.keys().len()
         ),
         (0, 0, 0)
     );
-    story.beat();
-    assert_eq!(story.verdict(&jwt), STALE, "its keys have not come yet");
+    scenario.beat();
+    assert_eq!(scenario.verdict(&jwt), STALE, "its keys have not come yet");
 }
 
 /// Tests the rules for JWTs in verifier/docs/feed-protocol.md in this crate alone. The nodes run the whole

@@ -7,9 +7,9 @@
 
 mod position;
 // For Curfew's command line, which reads the same stream.
+mod received;
 #[doc(hidden)]
 pub mod sse;
-mod told;
 mod tracker;
 
 pub use tracker::Tracker;

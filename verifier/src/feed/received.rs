@@ -17,7 +17,7 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// The fields of a heartbeat, which also appear in `hello`, the list, and acknowledgement
 /// responses.
 #[derive(Deserialize, Debug)]
-pub(super) struct Pulse {
+pub(super) struct FreshnessFields {
     #[serde(deserialize_with = "integer")]
     pub(super) index: u64,
     fresh: bool,
@@ -33,7 +33,7 @@ pub(super) struct Pulse {
     pub(super) now_ms: u64,
 }
 
-impl Pulse {
+impl FreshnessFields {
     pub(super) fn boot(&self) -> &str {
         &self.boot
     }
@@ -65,12 +65,12 @@ impl Pulse {
 ///
 /// `#[serde(flatten)]` would have the same effect, but it buffers every unknown field first, which
 /// takes twenty times the space.
-macro_rules! with_pulse {
+macro_rules! with_freshness {
     ($name:ident { $($(#[$of_member:meta])* $member:ident: $type:ty,)* }) => {
         #[derive(Debug)]
         pub(super) struct $name {
             $(pub(super) $member: $type,)*
-            pub(super) pulse: Pulse,
+            pub(super) freshness_fields: FreshnessFields,
         }
 
         impl<'de> Deserialize<'de> for $name {
@@ -92,13 +92,13 @@ macro_rules! with_pulse {
                     now_ms: u64,
                 }
                 let Flat { $($member,)* index, fresh, staleness_ms, max_staleness_ms, boot, t_ms, now_ms } = Flat::deserialize(from)?;
-                Ok(Self { $($member,)* pulse: Pulse { index, fresh, staleness_ms, max_staleness_ms, boot, t_ms, now_ms } })
+                Ok(Self { $($member,)* freshness_fields: FreshnessFields { index, fresh, staleness_ms, max_staleness_ms, boot, t_ms, now_ms } })
             }
         }
     };
 }
 
-with_pulse!(Hello {
+with_freshness!(Hello {
     subscriber: String,
     cluster: String,
     nonce: Option<String>,
@@ -114,7 +114,7 @@ pub(super) struct Entry {
     pub(super) revocations: Vec<Listed>,
 }
 
-with_pulse!(List {
+with_freshness!(List {
     revocations: Vec<Listed>,
     #[serde(deserialize_with = "position")]
     position: Position,
@@ -122,7 +122,7 @@ with_pulse!(List {
     next_cursor: Option<String>,
 });
 
-with_pulse!(Acked { nonce: Option<String>, });
+with_freshness!(Acked { nonce: Option<String>, });
 
 #[derive(Deserialize, Debug)]
 pub(super) struct Resync {

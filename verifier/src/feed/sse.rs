@@ -152,13 +152,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    type Told = (String, String, Option<String>);
+    type Received = (String, String, Option<String>);
 
-    fn told(chunks: &[&[u8]]) -> Result<Vec<Told>, SseError> {
-        let (mut parser, mut told) = (Parser::default(), Vec::new());
+    fn received(chunks: &[&[u8]]) -> Result<Vec<Received>, SseError> {
+        let (mut parser, mut received) = (Parser::default(), Vec::new());
         for chunk in chunks {
             parser.take(chunk, |event| {
-                told.push((
+                received.push((
                     event.name.to_owned(),
                     event.data.to_owned(),
                     event.id.map(str::to_owned),
@@ -166,10 +166,10 @@ mod tests {
                 Ok::<(), SseError>(())
             })?;
         }
-        Ok(told)
+        Ok(received)
     }
 
-    fn event(name: &str, data: &str, id: Option<&str>) -> Told {
+    fn event(name: &str, data: &str, id: Option<&str>) -> Received {
         (name.to_owned(), data.to_owned(), id.map(str::to_owned))
     }
 
@@ -181,29 +181,29 @@ mod tests {
             event("x", "1\n2", Some("a.2")),
             event("message", "", None),
         ];
-        assert_eq!(told(&[text.as_bytes()]).unwrap(), all);
+        assert_eq!(received(&[text.as_bytes()]).unwrap(), all);
     }
 
     #[test]
     fn event_without_end_is_refused() {
         let line = format!("data: {}\n", "x".repeat(EVENT_MAX_BYTES / 4));
-        assert_eq!(told(&[line.as_bytes(); 5]), Err(SseError::TooLong));
+        assert_eq!(received(&[line.as_bytes(); 5]), Err(SseError::TooLong));
         let no_line = "x".repeat(EVENT_MAX_BYTES / 4);
-        assert_eq!(told(&[no_line.as_bytes(); 5]), Err(SseError::TooLong));
+        assert_eq!(received(&[no_line.as_bytes(); 5]), Err(SseError::TooLong));
     }
 
     #[test]
     fn limit_counts_all_lines_of_one_event() {
         let text = |bytes: usize| format!(":{}\r\ndata:é\r\n\r\n", "x".repeat(bytes - 8));
         let longest = text(EVENT_MAX_BYTES);
-        assert_eq!(told(&[longest.as_bytes(); 2]).map(|it| it.len()), Ok(2));
+        assert_eq!(received(&[longest.as_bytes(); 2]).map(|it| it.len()), Ok(2));
         let longer = text(EVENT_MAX_BYTES + 1);
-        assert_eq!(told(&[longer.as_bytes()]), Err(SseError::TooLong));
+        assert_eq!(received(&[longer.as_bytes()]), Err(SseError::TooLong));
     }
 
     #[test]
     fn text_that_is_not_utf8_is_refused() {
-        assert_eq!(told(&[b"data: \xff\n\n"]), Err(SseError::NotUtf8));
+        assert_eq!(received(&[b"data: \xff\n\n"]), Err(SseError::NotUtf8));
     }
 
     proptest! {
@@ -217,13 +217,13 @@ mod tests {
             let mut at: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
             at.sort_unstable();
             let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &bytes[pair[0]..pair[1]]).collect();
-            prop_assert_eq!(told(&pieces), told(&[bytes]));
+            prop_assert_eq!(received(&pieces), received(&[bytes]));
         }
 
         #[test]
         fn no_bytes_make_it_panic(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..10)) {
             let chunks: Vec<&[u8]> = chunks.iter().map(Vec::as_slice).collect();
-            let _ = told(&chunks);
+            let _ = received(&chunks);
         }
     }
 }

@@ -19,7 +19,7 @@ struct FeedServer {
     clock: Arc<SetClock>,
 }
 
-struct FeedStory {
+struct FeedScenario {
     clock: Arc<SetClock>,
     core: Arc<Core>,
     signer: Signer,
@@ -39,17 +39,17 @@ impl FeedServer {
     }
 
     /// Returns the heartbeat fields for the current time.
-    fn pulse(&self, index: u64) -> Value {
+    fn freshness_fields(&self, index: u64) -> Value {
         json!({"index": index, "fresh": true, "staleness_ms": 10, "max_staleness_ms": 2_000, "boot": self.boot, "t_ms": self.t_ms(), "now": self.now()})
     }
 
     fn with(&self, index: u64, more: &Value) -> Value {
-        let mut pulse = self.pulse(index);
-        pulse
+        let mut freshness_fields = self.freshness_fields(index);
+        freshness_fields
             .as_object_mut()
             .unwrap()
             .extend(more.as_object().unwrap().clone());
-        pulse
+        freshness_fields
     }
 
     fn position(&self, index: u64) -> String {
@@ -70,7 +70,7 @@ impl FeedServer {
     }
 
     fn heartbeat(&self, index: u64) -> String {
-        self.event(Some(index), "heartbeat", &self.pulse(index))
+        self.event(Some(index), "heartbeat", &self.freshness_fields(index))
     }
 
     fn revocation(&self, index: u64, what: &[Value]) -> String {
@@ -105,7 +105,7 @@ fn revoked(mut what: Value) -> Value {
     what
 }
 
-impl FeedStory {
+impl FeedScenario {
     fn new() -> Self {
         Self::with(Memory::default())
     }
@@ -124,7 +124,7 @@ impl FeedStory {
             ahead_ms: 5_000_000,
             clock: clock.clone(),
         };
-        let mut story = Self {
+        let mut scenario = Self {
             clock,
             core,
             signer,
@@ -133,19 +133,19 @@ impl FeedStory {
             news,
             asked: 0,
         };
-        story
+        scenario
             .tracker
-            .jwks(crate::fixtures::jwks(&[&story.signer]).as_bytes())
+            .jwks(crate::fixtures::jwks(&[&scenario.signer]).as_bytes())
             .unwrap();
-        story
+        scenario
     }
 
     /// A scenario in which the list reached log index 10 and the stream has sent `hello`.
     fn live() -> Self {
-        let mut story = Self::new();
-        story.list(10, &[]).unwrap();
-        story.connect(10);
-        story
+        let mut scenario = Self::new();
+        scenario.list(10, &[]).unwrap();
+        scenario.connect(10);
+        scenario
     }
 
     fn asks(&mut self) -> String {
@@ -202,164 +202,164 @@ impl FeedStory {
 
 #[test]
 fn list_and_stream_make_the_verifier_fresh() {
-    let mut story = FeedStory::new();
-    assert!(story.tracker.owes_list() && story.position().is_none());
-    story.list(10, &[ended(1)]).unwrap();
-    assert!(!story.is_fresh(), "the list alone renews nothing");
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.10"));
-    story.connect(10);
+    let mut scenario = FeedScenario::new();
+    assert!(scenario.tracker.owes_list() && scenario.position().is_none());
+    scenario.list(10, &[ended(1)]).unwrap();
+    assert!(!scenario.is_fresh(), "the list alone renews nothing");
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.10"));
+    scenario.connect(10);
     assert_eq!(
-        (story.verdict(1, 5), story.verdict(2, 5)),
+        (scenario.verdict(1, 5), scenario.verdict(2, 5)),
         (Err(Refused::Revoked), Ok(()))
     );
-    let text = story.node.revocation(12, &[ended(2)]);
-    let due = story.tell(&text);
+    let text = scenario.node.revocation(12, &[ended(2)]);
+    let due = scenario.tell(&text);
     assert_eq!(
-        (due.ack, story.verdict(2, 5)),
+        (due.ack, scenario.verdict(2, 5)),
         (AckDue::Lazily, Err(Refused::Revoked))
     );
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.12"));
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.12"));
 }
 
 #[test]
 fn only_heartbeats_show_a_useful_node() {
-    let mut story = FeedStory::new();
-    story.list(10, &[]).unwrap();
-    let hello = story.connect(10);
-    assert!(story.is_fresh() && !hello.beat && !hello.renewed);
-    let beat = story.beat(10);
+    let mut scenario = FeedScenario::new();
+    scenario.list(10, &[]).unwrap();
+    let hello = scenario.connect(10);
+    assert!(scenario.is_fresh() && !hello.beat && !hello.renewed);
+    let beat = scenario.beat(10);
     assert!(beat.beat && beat.renewed);
-    story.node.boot = "boot-2";
-    let strange = story.beat(10);
+    scenario.node.boot = "boot-2";
+    let strange = scenario.beat(10);
     assert!(strange.beat && !strange.renewed, "nothing ties it to us");
 }
 
 #[test]
 fn revocations_of_every_scope_are_understood() {
-    let mut story = FeedStory::live();
+    let mut scenario = FeedScenario::live();
     let except = json!({"scope": "user", "user_id": "ada", "rev_below": 8, "except_session_id": session(3).to_string()});
-    let text = story.node.revocation(11, &[revoked(except)]);
-    story.tell(&text);
+    let text = scenario.node.revocation(11, &[revoked(except)]);
+    scenario.tell(&text);
     assert_eq!(
         (
-            story.verdict(1, 7),
-            story.verdict(3, 7),
-            story.verdict(1, 8)
+            scenario.verdict(1, 7),
+            scenario.verdict(3, 7),
+            scenario.verdict(1, 8)
         ),
         (Err(Refused::Revoked), Ok(()), Ok(()))
     );
-    let text = story
+    let text = scenario
         .node
         .revocation(12, &[revoked(json!({"scope": "all", "rev_below": 9}))]);
-    story.tell(&text);
+    scenario.tell(&text);
     assert_eq!(
-        (story.verdict(3, 8), story.verdict(3, 9)),
+        (scenario.verdict(3, 8), scenario.verdict(3, 9)),
         (Err(Refused::Revoked), Ok(()))
     );
-    let text = story
+    let text = scenario
         .node
         .revocation(13, &[revoked(json!({"scope": "key", "kid": "k1"}))]);
-    story.tell(&text);
-    assert_eq!(story.verdict(3, 9), Err(Refused::KeyWithdrawn));
+    scenario.tell(&text);
+    assert_eq!(scenario.verdict(3, 9), Err(Refused::KeyWithdrawn));
 }
 
 #[test]
 fn only_responses_with_an_open_nonce_are_anchors() {
-    let mut story = FeedStory::new();
-    let body = story.node.list(10, "somebody", &[], None);
-    assert_eq!(story.tracker.list(&body), Err(FeedError::NotAsked));
-    let nonce = story.asks();
-    let body = story.node.list(10, &nonce, &[], None);
-    story.tracker.list(&body).unwrap();
+    let mut scenario = FeedScenario::new();
+    let body = scenario.node.list(10, "somebody", &[], None);
+    assert_eq!(scenario.tracker.list(&body), Err(FeedError::NotAsked));
+    let nonce = scenario.asks();
+    let body = scenario.node.list(10, &nonce, &[], None);
+    scenario.tracker.list(&body).unwrap();
     assert_eq!(
-        story.tracker.list(&body),
+        scenario.tracker.list(&body),
         Err(FeedError::NotAsked),
         "a cache says it again"
     );
     // The stream and the list come from different processes, and no pending nonce is echoed.
-    story.node.boot = "boot-2";
-    story.tracker.opened();
+    scenario.node.boot = "boot-2";
+    scenario.tracker.opened();
     for nonce in [Some("somebody"), Some(nonce.as_str()), None] {
-        story.tracker.opened();
-        let hello = story.node.hello(10, nonce);
-        story.tell(&hello);
-        story.beat(10);
-        assert!(!story.is_fresh());
+        scenario.tracker.opened();
+        let hello = scenario.node.hello(10, nonce);
+        scenario.tell(&hello);
+        scenario.beat(10);
+        assert!(!scenario.is_fresh());
     }
-    assert_eq!(story.tracker.anchor_age_us(), None);
-    let ack = story.tracker.acknowledge().unwrap();
+    assert_eq!(scenario.tracker.anchor_age_us(), None);
+    let ack = scenario.tracker.acknowledge().unwrap();
     assert_eq!((&*ack.subscriber, ack.index), ("1-abc", 10));
-    let nonce = story.asks();
-    let answer = story.node.with(10, &json!({"nonce": nonce})).to_string();
-    assert_eq!(story.tracker.acknowledged(answer.as_bytes()), Ok(10));
-    assert!(!story.is_fresh(), "an acknowledgement renews nothing");
-    story.beat(10);
-    assert!(story.is_fresh() && story.tracker.anchor_age_us() == Some(0));
+    let nonce = scenario.asks();
+    let answer = scenario.node.with(10, &json!({"nonce": nonce})).to_string();
+    assert_eq!(scenario.tracker.acknowledged(answer.as_bytes()), Ok(10));
+    assert!(!scenario.is_fresh(), "an acknowledgement renews nothing");
+    scenario.beat(10);
+    assert!(scenario.is_fresh() && scenario.tracker.anchor_age_us() == Some(0));
 }
 
 #[test]
 fn oldest_of_many_open_nonces_is_dropped() {
-    let mut story = FeedStory::new();
-    let nonce = story.asks();
-    (0..8).for_each(|_| drop(story.asks()));
-    let body = story.node.list(10, &nonce, &[], None);
-    assert_eq!(story.tracker.list(&body), Err(FeedError::NotAsked));
+    let mut scenario = FeedScenario::new();
+    let nonce = scenario.asks();
+    (0..8).for_each(|_| drop(scenario.asks()));
+    let body = scenario.node.list(10, &nonce, &[], None);
+    assert_eq!(scenario.tracker.list(&body), Err(FeedError::NotAsked));
 }
 
 #[test]
 fn stale_node_renews_nothing() {
-    let mut story = FeedStory::live();
-    story.clock.pass_ms(1_980);
-    assert!(story.is_fresh());
-    let stale = story.node.event(
+    let mut scenario = FeedScenario::live();
+    scenario.clock.pass_ms(1_980);
+    assert!(scenario.is_fresh());
+    let stale = scenario.node.event(
         Some(10),
         "heartbeat",
-        &story.node.with(10, &json!({"fresh": false})),
+        &scenario.node.with(10, &json!({"fresh": false})),
     );
-    story.tell(&stale);
-    story.clock.pass_ms(20);
-    assert!(!story.is_fresh());
-    story.beat(10);
-    assert!(story.is_fresh());
+    scenario.tell(&stale);
+    scenario.clock.pass_ms(20);
+    assert!(!scenario.is_fresh());
+    scenario.beat(10);
+    assert!(scenario.is_fresh());
 }
 
 #[test]
 fn old_heartbeats_renew_nothing_after_a_pause() {
-    let mut story = FeedStory::live();
-    let renewed = story.tracker.renewed();
+    let mut scenario = FeedScenario::live();
+    let renewed = scenario.tracker.renewed();
     assert!(renewed.is_some());
     let waiting: String = (0..31)
         .map(|_| {
-            story.clock.pass_ms(250);
-            story.node.heartbeat(10)
+            scenario.clock.pass_ms(250);
+            scenario.node.heartbeat(10)
         })
         .collect();
     // The node is cut off after the last heartbeat. The receiver continues 3 s later.
-    story.clock.pass_ms(3_000);
-    let due = story.tell(&waiting);
+    scenario.clock.pass_ms(3_000);
+    let due = scenario.tell(&waiting);
     assert_eq!((due.events, due.beat), (31, true));
-    assert!(!story.is_fresh());
-    assert_eq!(story.tracker.renewed(), renewed);
-    story.beat(10);
-    assert!(story.is_fresh());
+    assert!(!scenario.is_fresh());
+    assert_eq!(scenario.tracker.renewed(), renewed);
+    scenario.beat(10);
+    assert!(scenario.is_fresh());
 }
 
 #[test]
 fn bound_holds_behind_a_buffering_proxy() {
-    let mut story = FeedStory::live();
+    let mut scenario = FeedScenario::live();
     let (mut buffer, mut was_fresh, mut was_stale) = (String::new(), false, false);
     for step in 1..=400u64 {
-        story.clock.pass_ms(100);
+        scenario.clock.pass_ms(100);
         let made = step == 150;
         if made {
-            buffer += &story.node.revocation(11, &[ended(1)]);
+            buffer += &scenario.node.revocation(11, &[ended(1)]);
         }
-        buffer += &story.node.heartbeat(if step < 150 { 10 } else { 11 });
+        buffer += &scenario.node.heartbeat(if step < 150 { 10 } else { 11 });
         if step % 100 == 0 {
             let text = std::mem::take(&mut buffer);
-            story.tell(&text);
+            scenario.tell(&text);
         }
-        match story.verdict(1, 5) {
+        match scenario.verdict(1, 5) {
             Ok(()) => {
                 was_fresh = true;
                 assert!(
@@ -377,48 +377,50 @@ fn bound_holds_behind_a_buffering_proxy() {
 
 #[test]
 fn lost_stream_resumes_at_another_node() {
-    let mut story = FeedStory::live();
-    story.beat(14);
-    story.tracker.closed();
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.14"));
-    story.clock.pass_ms(1_980);
-    assert!(story.is_fresh());
-    story.clock.pass_ms(20);
-    assert!(!story.is_fresh());
-    story.node = FeedServer {
+    let mut scenario = FeedScenario::live();
+    scenario.beat(14);
+    scenario.tracker.closed();
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.14"));
+    scenario.clock.pass_ms(1_980);
+    assert!(scenario.is_fresh());
+    scenario.clock.pass_ms(20);
+    assert!(!scenario.is_fresh());
+    scenario.node = FeedServer {
         boot: "boot-2",
         ahead_ms: 77,
-        clock: story.clock.clone(),
-        ..story.node
+        clock: scenario.clock.clone(),
+        ..scenario.node
     };
-    let nonce = story.asks();
-    story.tracker.opened();
+    let nonce = scenario.asks();
+    scenario.tracker.opened();
     // The node has a backlog for us. So its `hello` is not fresh, and has our own position.
     let more = json!({"subscriber": "2-x", "cluster": CLUSTER, "nonce": nonce, "heartbeat_ms": 250, "fresh": false});
-    let hello = story
+    let hello = scenario
         .node
-        .event(Some(14), "hello", &story.node.with(14, &more));
-    story.tell(&hello);
-    assert!(!story.is_fresh());
-    let text = story.node.revocation(15, &[ended(1)]) + &story.node.heartbeat(16);
-    story.tell(&text);
+        .event(Some(14), "hello", &scenario.node.with(14, &more));
+    scenario.tell(&hello);
+    assert!(!scenario.is_fresh());
+    let text = scenario.node.revocation(15, &[ended(1)]) + &scenario.node.heartbeat(16);
+    scenario.tell(&text);
     assert_eq!(
-        (story.verdict(1, 5), story.verdict(2, 5)),
+        (scenario.verdict(1, 5), scenario.verdict(2, 5)),
         (Err(Refused::Revoked), Ok(()))
     );
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.16"));
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.16"));
 }
 
 #[test]
 fn heartbeat_without_id_keeps_the_position() {
-    let mut story = FeedStory::live();
-    story.clock.pass_ms(3_000);
-    let behind = story.node.event(None, "heartbeat", &story.node.pulse(7));
-    story.tell(&behind);
-    assert!(story.is_fresh());
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.10"));
+    let mut scenario = FeedScenario::live();
+    scenario.clock.pass_ms(3_000);
+    let behind = scenario
+        .node
+        .event(None, "heartbeat", &scenario.node.freshness_fields(7));
+    scenario.tell(&behind);
+    assert!(scenario.is_fresh());
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.10"));
     assert_eq!(
-        story.tracker.acknowledge().unwrap().index,
+        scenario.tracker.acknowledge().unwrap().index,
         10,
         "what it has told, never what it has not"
     );
@@ -426,127 +428,129 @@ fn heartbeat_without_id_keeps_the_position() {
 
 #[test]
 fn hello_without_id_is_not_acknowledged() {
-    let mut story = FeedStory::live();
-    let nonce = story.asks();
-    story.tracker.opened();
+    let mut scenario = FeedScenario::live();
+    let nonce = scenario.asks();
+    scenario.tracker.opened();
     let more =
         json!({"subscriber": "1-abd", "cluster": CLUSTER, "nonce": nonce, "heartbeat_ms": 250});
-    let hello = story.node.event(None, "hello", &story.node.with(90, &more));
+    let hello = scenario
+        .node
+        .event(None, "hello", &scenario.node.with(90, &more));
     assert_eq!(
-        story.tell(&hello).ack,
+        scenario.tell(&hello).ack,
         AckDue::No,
         "its `resync` may come later"
     );
-    let resync = story.node.event(
+    let resync = scenario.node.event(
         None,
         "resync",
-        &json!({"position": story.node.position(90)}),
+        &json!({"position": scenario.node.position(90)}),
     );
-    story.tell(&resync);
-    story.list(90, &[ended(1)]).unwrap();
+    scenario.tell(&resync);
+    scenario.list(90, &[ended(1)]).unwrap();
     assert_eq!(
-        (story.tracker.ack_due(), story.verdict(1, 5).is_ok()),
+        (scenario.tracker.ack_due(), scenario.verdict(1, 5).is_ok()),
         (AckDue::No, false)
     );
 }
 
 #[test]
 fn nothing_counts_after_an_unreadable_event() {
-    let mut story = FeedStory::live();
-    let text = story
+    let mut scenario = FeedScenario::live();
+    let text = scenario
         .node
         .event(Some(11), "revocation", &json!({"index": 11}))
-        + &story.node.heartbeat(11);
-    assert!(story.tracker.stream(text.as_bytes()).is_err());
-    story.clock.pass_ms(1_995);
-    let beat = story.node.heartbeat(12);
+        + &scenario.node.heartbeat(11);
+    assert!(scenario.tracker.stream(text.as_bytes()).is_err());
+    scenario.clock.pass_ms(1_995);
+    let beat = scenario.node.heartbeat(12);
     assert_eq!(
-        story.tracker.stream(beat.as_bytes()),
+        scenario.tracker.stream(beat.as_bytes()),
         Err(FeedError::NoHello)
     );
-    story.clock.pass_ms(10);
-    assert!(!story.is_fresh(), "and nothing was renewed by it");
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.10"));
+    scenario.clock.pass_ms(10);
+    assert!(!scenario.is_fresh(), "and nothing was renewed by it");
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.10"));
 }
 
 #[test]
 fn request_before_a_jump_gives_no_anchor() {
-    let mut story = FeedStory::live();
-    let early = story.asks();
-    story.clock.set_wall_ms(NOW_SECONDS * 1000 + 60_000);
-    assert!(!story.is_fresh());
-    story.connect(10);
-    assert!(story.is_fresh());
-    let body = story.node.list(10, &early, &[], None);
-    assert_eq!(story.tracker.list(&body), Err(FeedError::NotAsked));
-    story.clock.pass_ms(500);
-    story.beat(10);
-    story.clock.pass_ms(1_900);
-    assert!(story.is_fresh(), "the anchor of after the jump is there");
+    let mut scenario = FeedScenario::live();
+    let early = scenario.asks();
+    scenario.clock.set_wall_ms(NOW_SECONDS * 1000 + 60_000);
+    assert!(!scenario.is_fresh());
+    scenario.connect(10);
+    assert!(scenario.is_fresh());
+    let body = scenario.node.list(10, &early, &[], None);
+    assert_eq!(scenario.tracker.list(&body), Err(FeedError::NotAsked));
+    scenario.clock.pass_ms(500);
+    scenario.beat(10);
+    scenario.clock.pass_ms(1_900);
+    assert!(scenario.is_fresh(), "the anchor of after the jump is there");
 }
 
 #[test]
 fn nothing_renews_between_resync_and_complete_list() {
-    let mut story = FeedStory::live();
-    let late = story.asks();
-    let text = story.node.event(
+    let mut scenario = FeedScenario::live();
+    let late = scenario.asks();
+    let text = scenario.node.event(
         None,
         "resync",
-        &json!({"position": story.node.position(30)}),
-    ) + &story.node.event(None, "keys", &json!({}));
-    let due = story.tell(&text);
-    assert!(due.list && due.keys && due.ack == AckDue::No && story.heard("Resync"));
-    assert_eq!(story.position(), None);
-    let text = story.node.revocation(31, &[ended(3)])
-        + &story.node.event(None, "confirm", &json!({"index": 31}));
-    assert_eq!(story.tell(&text).ack, AckDue::No);
-    assert_eq!(story.tracker.acknowledge(), None);
-    story.clock.pass_ms(3_000);
-    story.beat(32);
-    assert!(!story.is_fresh());
+        &json!({"position": scenario.node.position(30)}),
+    ) + &scenario.node.event(None, "keys", &json!({}));
+    let due = scenario.tell(&text);
+    assert!(due.list && due.keys && due.ack == AckDue::No && scenario.heard("Resync"));
+    assert_eq!(scenario.position(), None);
+    let text = scenario.node.revocation(31, &[ended(3)])
+        + &scenario.node.event(None, "confirm", &json!({"index": 31}));
+    assert_eq!(scenario.tell(&text).ack, AckDue::No);
+    assert_eq!(scenario.tracker.acknowledge(), None);
+    scenario.clock.pass_ms(3_000);
+    scenario.beat(32);
+    assert!(!scenario.is_fresh());
 
-    let body = story.node.list(40, &late, &[], None);
+    let body = scenario.node.list(40, &late, &[], None);
     assert_eq!(
-        story.tracker.list(&body),
+        scenario.tracker.list(&body),
         Err(FeedError::NotAsked),
         "what was asked for before the gap"
     );
     assert_eq!(
-        story.list(29, &[ended(1)]),
+        scenario.list(29, &[ended(1)]),
         Err(FeedError::Behind {
             listed: 29,
             needed: 30
         })
     );
-    let nonce = story.asks();
-    let body = story.node.list(33, &nonce, &[ended(1)], Some("next"));
+    let nonce = scenario.asks();
+    let body = scenario.node.list(33, &nonce, &[ended(1)], Some("next"));
     assert_eq!(
-        story.tracker.list(&body).unwrap().next_cursor.as_deref(),
+        scenario.tracker.list(&body).unwrap().next_cursor.as_deref(),
         Some("next")
     );
-    story.beat(34);
+    scenario.beat(34);
     assert!(
-        !story.is_fresh() && story.tracker.owes_list(),
+        !scenario.is_fresh() && scenario.tracker.owes_list(),
         "half of it is not enough"
     );
-    story.list(33, &[ended(2)]).unwrap();
+    scenario.list(33, &[ended(2)]).unwrap();
     assert_eq!(
-        story.position().as_deref(),
+        scenario.position().as_deref(),
         Some("7f3ac210.34"),
         "the stream was further"
     );
     assert_eq!(
-        story.tracker.ack_due(),
+        scenario.tracker.ack_due(),
         AckDue::Now,
         "somebody waits since before"
     );
-    story.clock.pass_ms(40);
-    story.beat(34);
+    scenario.clock.pass_ms(40);
+    scenario.beat(34);
     assert_eq!(
-        [1, 2, 3, 4].map(|byte| story.verdict(byte, 5).is_ok()),
+        [1, 2, 3, 4].map(|byte| scenario.verdict(byte, 5).is_ok()),
         [false, false, false, true]
     );
-    let ack = story.tracker.acknowledge().unwrap();
+    let ack = scenario.tracker.acknowledge().unwrap();
     assert_eq!(
         (ack.index, ack.held_ms),
         (31, 40),
@@ -556,166 +560,172 @@ fn nothing_renews_between_resync_and_complete_list() {
 
 #[test]
 fn stream_lost_after_a_gap_needs_the_list() {
-    let mut story = FeedStory::live();
-    let text = story.node.event(
+    let mut scenario = FeedScenario::live();
+    let text = scenario.node.event(
         None,
         "resync",
-        &json!({"position": story.node.position(30)}),
-    ) + &story.node.heartbeat(31);
-    story.tell(&text);
-    story.tracker.closed();
-    assert!(story.tracker.owes_list() && story.position().is_none());
-    story.list(30, &[]).unwrap();
-    assert_eq!(story.position().as_deref(), Some("7f3ac210.30"));
+        &json!({"position": scenario.node.position(30)}),
+    ) + &scenario.node.heartbeat(31);
+    scenario.tell(&text);
+    scenario.tracker.closed();
+    assert!(scenario.tracker.owes_list() && scenario.position().is_none());
+    scenario.list(30, &[]).unwrap();
+    assert_eq!(scenario.position().as_deref(), Some("7f3ac210.30"));
 }
 
 #[test]
 fn another_cluster_starts_from_nothing() {
-    let mut story = FeedStory::live();
-    let text = story.node.revocation(11, &[ended(1)]);
-    story.tell(&text);
-    story.node = FeedServer {
+    let mut scenario = FeedScenario::live();
+    let text = scenario.node.revocation(11, &[ended(1)]);
+    scenario.tell(&text);
+    scenario.node = FeedServer {
         cluster: "0badcafe",
         boot: "boot-9",
         ahead_ms: 1,
-        clock: story.clock.clone(),
+        clock: scenario.clock.clone(),
     };
-    story.tracker.closed();
-    let nonce = story.asks();
-    story.tracker.opened();
+    scenario.tracker.closed();
+    let nonce = scenario.asks();
+    scenario.tracker.opened();
     let more = json!({"subscriber": "1-z", "cluster": "0badcafe", "nonce": nonce, "heartbeat_ms": 250, "fresh": false});
-    let text = story.node.event(None, "hello", &story.node.with(3, &more))
-        + &story
+    let text = scenario
+        .node
+        .event(None, "hello", &scenario.node.with(3, &more))
+        + &scenario
             .node
             .event(None, "resync", &json!({"position": "0badcafe.3"}));
-    assert!(story.tell(&text).list && story.heard("AnotherCluster"));
+    assert!(scenario.tell(&text).list && scenario.heard("AnotherCluster"));
     assert!(
-        !story.is_fresh() && story.core.memory().is_empty() && story.core.keys().is_empty(),
+        !scenario.is_fresh()
+            && scenario.core.memory().is_empty()
+            && scenario.core.keys().is_empty(),
         "at once, whatever was held"
     );
-    story
+    scenario
         .tracker
-        .jwks(crate::fixtures::jwks(&[&story.signer]).as_bytes())
+        .jwks(crate::fixtures::jwks(&[&scenario.signer]).as_bytes())
         .unwrap();
-    story.list(4, &[]).unwrap();
-    story.beat(4);
+    scenario.list(4, &[]).unwrap();
+    scenario.beat(4);
     assert_eq!(
-        (story.verdict(1, 5), story.position().as_deref()),
+        (scenario.verdict(1, 5), scenario.position().as_deref()),
         (Ok(()), Some("0badcafe.4"))
     );
 
     // The list may be the first message from another cluster.
-    story.node.cluster = CLUSTER;
-    story.tracker.closed();
-    story.tracker.forget_position();
-    story.list(50, &[]).unwrap();
-    assert!(!story.is_fresh());
+    scenario.node.cluster = CLUSTER;
+    scenario.tracker.closed();
+    scenario.tracker.forget_position();
+    scenario.list(50, &[]).unwrap();
+    assert!(!scenario.is_fresh());
     // All events of a stream must come from one cluster.
-    story.connect(50);
+    scenario.connect(50);
     let text = "id: 0badcafe.51\nevent: keys\ndata: {}\n\n";
     assert_eq!(
-        story.tracker.stream(text.as_bytes()),
+        scenario.tracker.stream(text.as_bytes()),
         Err(FeedError::TwoClusters)
     );
 }
 
 #[test]
 fn expiry_follows_cluster_time_set_back() {
-    let mut story = FeedStory::live();
-    story.clock.pass_ms(280_000);
-    story.connect(10);
+    let mut scenario = FeedScenario::live();
+    scenario.clock.pass_ms(280_000);
+    scenario.connect(10);
     // The wrong time is so little ahead that the core alone would take the right time for a late
     // message.
     let wrong = moment(NOW_SECONDS * 1000 + 330_000);
-    let text = story.node.event(
+    let text = scenario.node.event(
         Some(11),
         "heartbeat",
-        &story.node.with(11, &json!({"now": wrong})),
+        &scenario.node.with(11, &json!({"now": wrong})),
     );
-    story.tell(&text);
-    assert_eq!(story.verdict(1, 5), Err(Refused::Expired));
-    let text = story.node.event(
+    scenario.tell(&text);
+    assert_eq!(scenario.verdict(1, 5), Err(Refused::Expired));
+    let text = scenario.node.event(
         None,
         "resync",
-        &json!({"position": story.node.position(12)}),
+        &json!({"position": scenario.node.position(12)}),
     );
-    story.tell(&text);
-    story.list(12, &[]).unwrap();
-    story.beat(12);
-    assert_eq!(story.verdict(1, 5), Ok(()));
+    scenario.tell(&text);
+    scenario.list(12, &[]).unwrap();
+    scenario.beat(12);
+    assert_eq!(scenario.verdict(1, 5), Ok(()));
 }
 
 #[test]
 fn full_memory_needs_the_list_again() {
-    let mut story = FeedStory::with(Memory::new(2));
-    story.list(10, &[]).unwrap();
-    story.connect(10);
-    let text = story.node.revocation(11, &[ended(1)])
-        + &story.node.revocation(12, &[ended(2)])
-        + &story.node.revocation(13, &[ended(3)]);
-    let due = story.tell(&text);
-    assert!(due.list && due.ack == AckDue::No && story.tracker.is_full() && story.heard("Full"));
+    let mut scenario = FeedScenario::with(Memory::new(2));
+    scenario.list(10, &[]).unwrap();
+    scenario.connect(10);
+    let text = scenario.node.revocation(11, &[ended(1)])
+        + &scenario.node.revocation(12, &[ended(2)])
+        + &scenario.node.revocation(13, &[ended(3)]);
+    let due = scenario.tell(&text);
+    assert!(
+        due.list && due.ack == AckDue::No && scenario.tracker.is_full() && scenario.heard("Full")
+    );
     assert!(matches!(
-        story.list(13, &[ended(1), ended(2), ended(3)]),
+        scenario.list(13, &[ended(1), ended(2), ended(3)]),
         Err(FeedError::Full(_))
     ));
-    story.clock.pass_ms(2_000);
-    story.beat(13);
-    assert!(!story.is_fresh());
+    scenario.clock.pass_ms(2_000);
+    scenario.beat(13);
+    assert!(!scenario.is_fresh());
     // The revocations that filled the memory have ended, and the node lists only newer ones.
-    story.clock.pass_ms(400_000);
-    story.list(14, &[ended(4)]).unwrap();
-    story.connect(14);
-    assert!(!story.tracker.is_full());
-    assert_eq!(story.core.memory().len(), 1);
+    scenario.clock.pass_ms(400_000);
+    scenario.list(14, &[ended(4)]).unwrap();
+    scenario.connect(14);
+    assert!(!scenario.tracker.is_full());
+    assert_eq!(scenario.core.memory().len(), 1);
 }
 
 #[test]
 fn one_acknowledgement_is_in_progress_at_a_time() {
-    let mut story = FeedStory::live();
+    let mut scenario = FeedScenario::live();
     assert_eq!(
-        story.tracker.ack_due(),
+        scenario.tracker.ack_due(),
         AckDue::Lazily,
         "a new stream says how far it is"
     );
-    let acknowledge = |story: &mut FeedStory| {
-        let ack = story.tracker.acknowledge().unwrap();
-        let nonce = story.asks();
-        let answer = story
+    let acknowledge = |scenario: &mut FeedScenario| {
+        let ack = scenario.tracker.acknowledge().unwrap();
+        let nonce = scenario.asks();
+        let answer = scenario
             .node
             .with(ack.index, &json!({"nonce": nonce}))
             .to_string();
-        story.tracker.acknowledged(answer.as_bytes()).unwrap();
+        scenario.tracker.acknowledged(answer.as_bytes()).unwrap();
         ack
     };
-    acknowledge(&mut story);
+    acknowledge(&mut scenario);
     assert_eq!(
-        story.beat(11).ack,
+        scenario.beat(11).ack,
         AckDue::No,
         "a heartbeat is nothing to acknowledge"
     );
-    let text = story.node.revocation(12, &[ended(1)]);
-    assert_eq!(story.tell(&text).ack, AckDue::Lazily);
-    story.clock.pass_ms(30);
-    let under_way = story.tracker.acknowledge().unwrap();
+    let text = scenario.node.revocation(12, &[ended(1)]);
+    assert_eq!(scenario.tell(&text).ack, AckDue::Lazily);
+    scenario.clock.pass_ms(30);
+    let under_way = scenario.tracker.acknowledge().unwrap();
     assert_eq!((under_way.index, under_way.held_ms), (12, 30));
-    let text = story.node.revocation(13, &[ended(2)])
-        + &story.node.event(None, "confirm", &json!({"index": 13}));
+    let text = scenario.node.revocation(13, &[ended(2)])
+        + &scenario.node.event(None, "confirm", &json!({"index": 13}));
     assert_eq!(
-        (story.tell(&text).ack, story.tracker.acknowledge()),
+        (scenario.tell(&text).ack, scenario.tracker.acknowledge()),
         (AckDue::No, None),
         "it joins those that wait"
     );
-    story.tracker.not_acknowledged();
-    assert_eq!(story.tracker.ack_due(), AckDue::Now);
-    assert_eq!(acknowledge(&mut story).index, 13);
-    assert_eq!(story.tracker.ack_due(), AckDue::No);
+    scenario.tracker.not_acknowledged();
+    assert_eq!(scenario.tracker.ack_due(), AckDue::Now);
+    assert_eq!(acknowledge(&mut scenario).index, 13);
+    assert_eq!(scenario.tracker.ack_due(), AckDue::No);
     // A confirmation may wait for a log entry that is not a revocation.
-    let text = story.node.event(None, "confirm", &json!({"index": 14}));
-    assert_eq!(story.tell(&text).ack, AckDue::Now);
-    assert_eq!(acknowledge(&mut story).index, 14);
+    let text = scenario.node.event(None, "confirm", &json!({"index": 14}));
+    assert_eq!(scenario.tell(&text).ack, AckDue::Now);
+    assert_eq!(acknowledge(&mut scenario).index, 14);
     assert_eq!(
-        story.position().as_deref(),
+        scenario.position().as_deref(),
         Some("7f3ac210.13"),
         "confirm has no id"
     );
@@ -723,24 +733,24 @@ fn one_acknowledgement_is_in_progress_at_a_time() {
 
 #[test]
 fn additions_of_later_releases_are_ignored() {
-    let mut story = FeedStory::live();
-    let text = story.node.event(Some(11), "weather", &json!("fine"))
+    let mut scenario = FeedScenario::live();
+    let text = scenario.node.event(Some(11), "weather", &json!("fine"))
         + ": a comment\n\nevent: keys\nid: 7f3ac210.12\ndata: {\"new\": 1}\n\n";
-    let due = story.tell(&text);
+    let due = scenario.tell(&text);
     assert_eq!(
-        (due.events, due.keys, story.position().as_deref()),
+        (due.events, due.keys, scenario.position().as_deref()),
         (2, true, Some("7f3ac210.12"))
     );
     let mut known = ended(1);
     known["colour"] = json!("blue");
-    let text = story.node.revocation(13, &[known]);
-    story.tell(&text);
-    assert_eq!(story.verdict(1, 5), Err(Refused::Revoked));
+    let text = scenario.node.revocation(13, &[known]);
+    scenario.tell(&text);
+    assert_eq!(scenario.verdict(1, 5), Err(Refused::Revoked));
 }
 
 #[test]
 fn malformed_event_ends_the_stream() {
-    let node = FeedStory::new().node;
+    let node = FeedScenario::new().node;
     let mut unknown = ended(1);
     unknown["scope"] = json!("planet");
     let without = |member: &str| {
@@ -772,15 +782,19 @@ fn malformed_event_ends_the_stream() {
         format!("data: {}", "x".repeat(EVENT_MAX_BYTES)),
     ];
     for text in texts {
-        let mut story = FeedStory::live();
-        assert!(story.tracker.stream(text.as_bytes()).is_err(), "{text}");
-        assert_eq!(story.position().as_deref(), Some("7f3ac210.10"), "{text}");
+        let mut scenario = FeedScenario::live();
+        assert!(scenario.tracker.stream(text.as_bytes()).is_err(), "{text}");
+        assert_eq!(
+            scenario.position().as_deref(),
+            Some("7f3ac210.10"),
+            "{text}"
+        );
     }
-    let mut story = FeedStory::new();
-    story.tracker.opened();
-    let beat = story.node.heartbeat(1);
+    let mut scenario = FeedScenario::new();
+    scenario.tracker.opened();
+    let beat = scenario.node.heartbeat(1);
     assert_eq!(
-        story.tracker.stream(beat.as_bytes()),
+        scenario.tracker.stream(beat.as_bytes()),
         Err(FeedError::NoHello)
     );
 }
@@ -812,7 +826,7 @@ proptest! {
 
     #[test]
     fn cuts_do_not_change_the_result(all in prop::collection::vec(writes(), 1..30), cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..12)) {
-        let node = FeedStory::new().node;
+        let node = FeedScenario::new().node;
         let text: String = all.iter().zip(11..).map(|(what, index)| match what {
             SendMode::Revocation(byte) => node.revocation(index, &[ended(*byte)]),
             SendMode::Heartbeat => node.heartbeat(index),
@@ -825,7 +839,7 @@ proptest! {
         let mut at: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
         at.sort_unstable();
 
-        let (mut whole, mut cut) = (FeedStory::live(), FeedStory::live());
+        let (mut whole, mut cut) = (FeedScenario::live(), FeedScenario::live());
         let mut due = cut.tracker.stream(b"").unwrap();
         for pair in at.windows(2) {
             let more = cut.tracker.stream(&bytes[pair[0]..pair[1]]).unwrap();
@@ -841,10 +855,10 @@ proptest! {
 
     #[test]
     fn no_bytes_make_it_panic(chunks in prop::collection::vec("(id|event|data): ?[a-z0-9.{}\":]{0,12}\n{1,2}", 0..30), body in prop::collection::vec(any::<u8>(), 0..60)) {
-        let mut story = FeedStory::live();
+        let mut scenario = FeedScenario::live();
         for chunk in chunks {
-            let _ = story.tracker.stream(chunk.as_bytes());
+            let _ = scenario.tracker.stream(chunk.as_bytes());
         }
-        let _ = (story.tracker.stream(&body), story.tracker.list(&body), story.tracker.acknowledged(&body), story.tracker.jwks(&body));
+        let _ = (scenario.tracker.stream(&body), scenario.tracker.list(&body), scenario.tracker.acknowledged(&body), scenario.tracker.jwks(&body));
     }
 }

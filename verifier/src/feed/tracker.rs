@@ -10,8 +10,10 @@
 //!   resumed, revocations are stored, but the lease is not renewed and nothing is acknowledged.
 
 use super::position::Position;
+use super::received::{
+    Acked, Confirm, Entry, FreshnessFields, Hello, List, Listed, Resync, RevocationOrChange,
+};
 use super::sse::{EVENT_MAX_BYTES, Event, Parser, SseError};
-use super::told::{Acked, Confirm, Entry, Hello, List, Listed, Pulse, Resync, RevocationOrChange};
 use crate::clock::Reading;
 use crate::core::Core;
 use crate::freshness::Anchors;
@@ -206,7 +208,7 @@ struct OpenStream {
     /// here.
     applied: (u64, Reading),
     /// The last log index in any message, and since when it has been in force here.
-    told: (u64, Reading),
+    received: (u64, Reading),
     /// The last log index that a confirmation waits for.
     confirm: u64,
     acked: u64,
@@ -328,7 +330,7 @@ impl Tracker {
             .as_mut()
             .filter(|stream| stream.acking.is_none() && self.heard.owed.is_none())?;
         let (index, since) = if due == AckDue::No {
-            stream.told
+            stream.received
         } else {
             stream.applied
         };
@@ -466,14 +468,18 @@ impl Heard {
             cluster,
             nonce,
             heartbeat_ms,
-            pulse,
+            freshness_fields,
         } = hello;
-        let anchored = self.redeem(nonce.as_deref(), &pulse);
+        let anchored = self.redeem(nonce.as_deref(), &freshness_fields);
         // If `hello` has no id, a `resync` follows: the entries up to this log index have not
         // arrived here.
         let (has, boot) = (
-            if follows_us { pulse.index } else { 0 },
-            pulse.boot().to_owned(),
+            if follows_us {
+                freshness_fields.index
+            } else {
+                0
+            },
+            freshness_fields.boot().to_owned(),
         );
         self.stream = Some(OpenStream {
             subscriber: subscriber.into(),
@@ -483,29 +489,29 @@ impl Heard {
             anchored,
             renewed: None,
             applied: (has, now),
-            told: (has, now),
+            received: (has, now),
             confirm: 0,
             acked: 0,
             acking: None,
         });
-        self.beat(pulse, now);
+        self.beat(freshness_fields, now);
     }
 
-    fn heartbeat(&mut self, pulse: Pulse) -> bool {
+    fn heartbeat(&mut self, freshness_fields: FreshnessFields) -> bool {
         let now = self.core.reading();
-        self.told(pulse.index, now);
-        self.beat(pulse, now)
+        self.received(freshness_fields.index, now);
+        self.beat(freshness_fields, now)
     }
 
     /// Renews freshness by what the node reports about its own freshness. Returns whether the
     /// verifier is fresh then. A heartbeat has no id if the node is behind our position. Such a
     /// heartbeat counts too, because everything up to its log index is stored.
-    fn beat(&mut self, pulse: Pulse, now: Reading) -> bool {
-        self.core.tell_time(pulse.now_ms, now);
+    fn beat(&mut self, freshness_fields: FreshnessFields, now: Reading) -> bool {
+        self.core.tell_time(freshness_fields.now_ms, now);
         if self.owed.is_some() {
             return false;
         }
-        let Some(lease) = self.anchors.gain(&pulse.beat(), now) else {
+        let Some(lease) = self.anchors.gain(&freshness_fields.beat(), now) else {
             return false;
         };
         self.core.renew(lease);
@@ -529,7 +535,7 @@ impl Heard {
             self.owed = Some(self.owed.unwrap_or(0).max(entry.index));
             return;
         }
-        self.told(entry.index, now);
+        self.received(entry.index, now);
         self.applied(entry.index, now);
         (self.tell)(News::Revoked {
             index: entry.index,
@@ -553,9 +559,13 @@ impl Heard {
         })
     }
 
-    fn told(&mut self, index: u64, now: Reading) {
-        if let Some(stream) = self.stream.as_mut().filter(|stream| stream.told.0 < index) {
-            stream.told = (index, now);
+    fn received(&mut self, index: u64, now: Reading) {
+        if let Some(stream) = self
+            .stream
+            .as_mut()
+            .filter(|stream| stream.received.0 < index)
+        {
+            stream.received = (index, now);
         }
     }
 
@@ -571,7 +581,7 @@ impl Heard {
 
     fn confirm(&mut self, confirm: &Confirm) {
         let now = self.core.reading();
-        self.told(confirm.index, now);
+        self.received(confirm.index, now);
         self.applied(confirm.index, now);
         if let Some(stream) = &mut self.stream {
             stream.confirm = stream.confirm.max(confirm.index);
@@ -609,10 +619,10 @@ impl Heard {
             revocations,
             position,
             nonce,
-            pulse,
+            freshness_fields,
             next_cursor,
         } = read("the list", body)?;
-        self.redeem(nonce.as_deref(), &pulse)
+        self.redeem(nonce.as_deref(), &freshness_fields)
             .ok_or(FeedError::NotAsked)?;
         let elsewhere = |cluster: &String| *cluster != position.cluster;
         if self
@@ -629,7 +639,7 @@ impl Heard {
         let remembered = self.remember(&revocations, &changes, now);
         (self.tell)(News::Listed(&revocations));
         remembered?;
-        self.core.tell_time(pulse.now_ms, now);
+        self.core.tell_time(freshness_fields.now_ms, now);
         if next_cursor.is_some() {
             self.listing = Some(position.cluster);
         } else {
@@ -656,7 +666,7 @@ impl Heard {
         if let Some(stream) = &mut self.stream {
             // The entries after the gap are in force without a gap only from now on.
             let now = self.core.reading();
-            (stream.applied.1, stream.told.1) = (now, now);
+            (stream.applied.1, stream.received.1) = (now, now);
         }
         self.position = Some(match self.position.take() {
             Some(streamed) if streamed.index >= position.index => streamed,
@@ -667,14 +677,17 @@ impl Heard {
 
     fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
         let acking = self.stream.as_mut().and_then(|stream| stream.acking.take());
-        let Acked { nonce, pulse } = read("an acknowledgement response", body)?;
+        let Acked {
+            nonce,
+            freshness_fields,
+        } = read("an acknowledgement response", body)?;
         let asked = self
-            .redeem(nonce.as_deref(), &pulse)
+            .redeem(nonce.as_deref(), &freshness_fields)
             .ok_or(FeedError::NotAsked)?;
         let (Some(stream), Some(index)) = (&mut self.stream, acking) else {
             return Err(FeedError::NotAsked);
         };
-        if stream.boot == pulse.boot() {
+        if stream.boot == freshness_fields.boot() {
             stream.anchored = Some(asked);
         }
         stream.acked = stream.acked.max(index);
@@ -689,7 +702,11 @@ impl Heard {
     }
 
     /// Stores an anchor if the response echoes a nonce that waits for it. Each nonce is valid once.
-    fn redeem(&mut self, nonce: Option<&str>, pulse: &Pulse) -> Option<Reading> {
+    fn redeem(
+        &mut self,
+        nonce: Option<&str>,
+        freshness_fields: &FreshnessFields,
+    ) -> Option<Reading> {
         let place = self
             .asked
             .iter()
@@ -700,7 +717,8 @@ impl Heard {
             // must not replace the anchors from after the jump.
             return None;
         }
-        self.anchors.note(asked, pulse.boot(), pulse.t_ms());
+        self.anchors
+            .note(asked, freshness_fields.boot(), freshness_fields.t_ms());
         Some(asked)
     }
 }

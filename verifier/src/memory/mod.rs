@@ -317,13 +317,13 @@ impl Memory {
     /// beyond its stated expiration for the leeway plus `max_staleness`.
     pub fn sweep(&self, now: Reading, beyond_us: u64) {
         for shard in 0..shards::SHARDS {
-            self.sweep_part(shard, now, beyond_us);
+            self.sweep_shard(shard, now, beyond_us);
         }
     }
 
     /// Like [`sweep`](Self::sweep), but for a single shard, so that no thread is blocked for long.
     /// Call it once per shard for a full sweep.
-    pub(crate) fn sweep_part(&self, part: usize, now: Reading, beyond_us: u64) {
+    pub(crate) fn sweep_shard(&self, part: usize, now: Reading, beyond_us: u64) {
         let published = self.writing();
         let part = part % shards::SHARDS;
         self.swept_us.fetch_max(now.boot_us, Ordering::Relaxed);

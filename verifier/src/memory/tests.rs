@@ -181,11 +181,11 @@ fn memory_tells_what_ended_a_jwt() {
         (Scope::All { rev_below: 8 }, Ending::Key, Ending::All),
     ];
     assert_eq!(memory.knows(&jwt), None);
-    for (scope, verdict, told) in table {
+    for (scope, verdict, received) in table {
         memory.remember(&revocation(scope, 1_000), at(0)).unwrap();
         assert_eq!(
             (memory.ends(&fresh(), &jwt), memory.knows(&jwt)),
-            (Some(verdict), Some(told))
+            (Some(verdict), Some(received))
         );
     }
     assert_eq!(memory.len(), 4);

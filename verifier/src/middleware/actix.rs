@@ -207,7 +207,7 @@ mod tests {
     use actix_web::{App, web};
     use serde_json::Value;
 
-    async fn told(verify: Verify, request: TestRequest) -> (u16, Option<String>, Value) {
+    async fn received(verify: Verify, request: TestRequest) -> (u16, Option<String>, Value) {
         let handler = |verified: Option<Verified>| async move {
             web::Json(verified.map(|verified| verified.claims().user_id.clone()))
         };
@@ -227,7 +227,7 @@ mod tests {
     #[actix_web::test]
     async fn missing_stale_and_ambiguous_tokens_are_refused() {
         let verify = Verify::new(verifier_that_knows_nothing());
-        let (status, challenge, body) = told(verify.clone(), TestRequest::default()).await;
+        let (status, challenge, body) = received(verify.clone(), TestRequest::default()).await;
         assert_eq!(
             (status, challenge.as_deref(), &body["code"]),
             (
@@ -236,7 +236,7 @@ mod tests {
                 &"token_missing".into()
             )
         );
-        let (status, challenge, body) = told(
+        let (status, challenge, body) = received(
             verify.clone(),
             TestRequest::default().insert_header(("Authorization", "Bearer a.b.c")),
         )
@@ -248,7 +248,7 @@ mod tests {
         let two = TestRequest::default()
             .append_header(("Authorization", "Bearer a"))
             .append_header(("Authorization", "Bearer b"));
-        let (status, challenge, body) = told(verify, two).await;
+        let (status, challenge, body) = received(verify, two).await;
         assert_eq!((status, &body["code"]), (400, &"invalid_request".into()));
         assert!(challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_request\"")));
     }
@@ -257,11 +257,11 @@ mod tests {
     async fn optional_allows_only_missing_tokens() {
         let verify = Verify::new(verifier_that_knows_nothing()).optional();
         assert_eq!(
-            told(verify.clone(), TestRequest::default()).await,
+            received(verify.clone(), TestRequest::default()).await,
             (200, None, Value::Null)
         );
         assert_eq!(
-            told(
+            received(
                 verify,
                 TestRequest::default().insert_header(("Authorization", "Bearer a.b.c"))
             )
@@ -278,19 +278,19 @@ mod tests {
             Verify::new(verifier.clone()),
             Verify::new(verifier).optional(),
         ] {
-            let told = |header: &str| {
-                told(
+            let received = |header: &str| {
+                received(
                     verify.clone(),
                     TestRequest::default().insert_header(("Authorization", header)),
                 )
             };
-            assert_eq!(told(&accepted).await, (200, None, "ada".into()));
-            let (status, challenge, body) = told(&revoked).await;
+            assert_eq!(received(&accepted).await, (200, None, "ada".into()));
+            let (status, challenge, body) = received(&revoked).await;
             assert_eq!((status, &body["code"]), (401, &"session_revoked".into()));
             assert!(
                 challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_token\""))
             );
-            assert_eq!(told("Bearer a.b.c").await.0, 401);
+            assert_eq!(received("Bearer a.b.c").await.0, 401);
         }
     }
 
@@ -298,9 +298,9 @@ mod tests {
     async fn cookie_counts_only_if_configured() {
         let cookie = || TestRequest::default().insert_header(("Cookie", "session=cft_a"));
         let verify = Verify::new(verifier_that_knows_nothing());
-        assert_eq!(told(verify.clone(), cookie()).await.0, 401);
+        assert_eq!(received(verify.clone(), cookie()).await.0, 401);
         assert_eq!(
-            told(
+            received(
                 verify.carried_by(Carrier::bearer_or_cookie("session").unwrap()),
                 cookie()
             )
@@ -328,7 +328,7 @@ mod tests {
                 .insert_header(("Sec-Fetch-Site", site))
                 .insert_header(("Authorization", authorization))
                 .insert_header(("Cookie", &*cookie));
-            assert_eq!(told(verify.clone(), request).await.0, status, "{site}");
+            assert_eq!(received(verify.clone(), request).await.0, status, "{site}");
         }
     }
 

@@ -387,23 +387,26 @@ mod tests {
 
     #[test]
     fn proxy_gets_401_or_403() {
-        let told = |answer: Answer| {
+        let received = |answer: Answer| {
             (
                 answer.clone().for_proxy().status(),
                 answer.for_proxy().code().to_owned(),
             )
         };
         assert_eq!(
-            told(Answer::refused(&Refused::Stale {
+            received(Answer::refused(&Refused::Stale {
                 retry_after_seconds: 1
             })),
             (403, "verifier_stale".to_owned())
         );
         assert_eq!(
-            told(Answer::malformed(Malformed::TwoHeaders)),
+            received(Answer::malformed(Malformed::TwoHeaders)),
             (401, "invalid_request".to_owned())
         );
-        assert_eq!(told(Answer::missing()), (401, "token_missing".to_owned()));
+        assert_eq!(
+            received(Answer::missing()),
+            (401, "token_missing".to_owned())
+        );
         assert!(
             refusals()
                 .iter()

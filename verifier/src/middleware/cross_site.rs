@@ -136,8 +136,8 @@ mod tests {
                     .find(|it| it.0 == name)
                     .map(|it| it.1.as_bytes())
             };
-            let judged = check.is_forged(method, Some("Shop.test:443"), header);
-            assert_eq!(judged, is_forged, "{method} {headers:?}");
+            let evaluated = check.is_forged(method, Some("Shop.test:443"), header);
+            assert_eq!(evaluated, is_forged, "{method} {headers:?}");
             assert!(!CrossSite::allow().is_forged(method, None, header));
         }
         for wrong in ["shop.test", "https://*.test", "null", "data:,x"] {

@@ -196,7 +196,7 @@ mod tests {
         }
     }
 
-    async fn told(
+    async fn received(
         layer: &VerifyLayer,
         headers: &[(&'static str, &str)],
     ) -> (u16, Option<String>, String) {
@@ -215,16 +215,17 @@ mod tests {
     #[tokio::test]
     async fn missing_stale_and_ambiguous_tokens_are_refused() {
         let layer = VerifyLayer::new(verifier_that_knows_nothing());
-        let (status, challenge, body) = told(&layer, &[]).await;
+        let (status, challenge, body) = received(&layer, &[]).await;
         assert_eq!(
             (status, challenge.as_deref()),
             (401, Some("Bearer realm=\"curfew\""))
         );
         assert!(body.contains("token_missing"), "{body}");
-        let (status, challenge, body) = told(&layer, &[("authorization", "Bearer a.b.c")]).await;
+        let (status, challenge, body) =
+            received(&layer, &[("authorization", "Bearer a.b.c")]).await;
         assert_eq!((status, challenge), (503, None));
         assert!(body.contains("verifier_stale"), "{body}");
-        let (status, challenge, _) = told(
+        let (status, challenge, _) = received(
             &layer,
             &[("authorization", "Bearer a"), ("authorization", "Bearer b")],
         )
@@ -236,9 +237,11 @@ mod tests {
     #[tokio::test]
     async fn optional_allows_only_missing_tokens() {
         let layer = VerifyLayer::new(verifier_that_knows_nothing()).optional();
-        assert_eq!(told(&layer, &[]).await, (200, None, String::new()));
+        assert_eq!(received(&layer, &[]).await, (200, None, String::new()));
         assert_eq!(
-            told(&layer, &[("authorization", "Bearer a.b.c")]).await.0,
+            received(&layer, &[("authorization", "Bearer a.b.c")])
+                .await
+                .0,
             503
         );
     }
@@ -251,10 +254,10 @@ mod tests {
             VerifyLayer::new(verifier).optional(),
         ] {
             assert_eq!(
-                told(&layer, &[("authorization", &accepted)]).await,
+                received(&layer, &[("authorization", &accepted)]).await,
                 (200, None, "ada".to_owned())
             );
-            let (status, challenge, body) = told(&layer, &[("authorization", &revoked)]).await;
+            let (status, challenge, body) = received(&layer, &[("authorization", &revoked)]).await;
             assert!(
                 status == 401 && body.contains("session_revoked"),
                 "{status} {body}"
@@ -263,7 +266,9 @@ mod tests {
                 challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_token\""))
             );
             assert_eq!(
-                told(&layer, &[("authorization", "Bearer a.b.c")]).await.0,
+                received(&layer, &[("authorization", "Bearer a.b.c")])
+                    .await
+                    .0,
                 401
             );
         }
@@ -272,10 +277,13 @@ mod tests {
     #[tokio::test]
     async fn cookie_counts_only_if_configured() {
         let layer = VerifyLayer::new(verifier_that_knows_nothing());
-        assert_eq!(told(&layer, &[("cookie", "session=cft_a")]).await.0, 401);
+        assert_eq!(
+            received(&layer, &[("cookie", "session=cft_a")]).await.0,
+            401
+        );
         let layer = layer.carried_by(Carrier::bearer_or_cookie("session").unwrap());
         assert_eq!(
-            told(&layer, &[("cookie", "x=1"), ("cookie", "session=cft_a")])
+            received(&layer, &[("cookie", "x=1"), ("cookie", "session=cft_a")])
                 .await
                 .0,
             503
@@ -296,7 +304,7 @@ mod tests {
                 ("origin", origin),
                 ("cookie", &cookie),
             ];
-            assert_eq!(told(&layer, &headers).await.0, status, "{origin}");
+            assert_eq!(received(&layer, &headers).await.0, status, "{origin}");
         }
     }
 
@@ -318,29 +326,29 @@ mod tests {
             [("authorization", "Bearer a.b.c")],
         ] {
             assert_eq!(
-                told(&layer, &[&others[..], &[("cookie", ada.as_str())]].concat()).await,
+                received(&layer, &[&others[..], &[("cookie", ada.as_str())]].concat()).await,
                 (200, None, "ada".to_owned()),
                 "{others:?}"
             );
         }
         assert_eq!(
-            told(&layer, &[("authorization", &revoked), ("cookie", &ada)])
+            received(&layer, &[("authorization", &revoked), ("cookie", &ada)])
                 .await
                 .0,
             200
         );
         assert!(
-            told(&layer, &[("cookie", flask), ("cookie", &eve)])
+            received(&layer, &[("cookie", flask), ("cookie", &eve)])
                 .await
                 .2
                 .contains("session_revoked")
         );
         assert_eq!(
-            told(&layer.clone().optional(), &[("cookie", flask)]).await,
+            received(&layer.clone().optional(), &[("cookie", flask)]).await,
             (200, None, String::new())
         );
         assert!(
-            told(&layer, &[("cookie", flask)])
+            received(&layer, &[("cookie", flask)])
                 .await
                 .2
                 .contains("token_missing")

@@ -7,29 +7,29 @@
 mod forge;
 mod node;
 mod run;
-mod stories;
-mod story;
+mod scenario;
+mod scenarios;
 
 use curfew_verifier::Settings;
 use curfew_verifier::clock::SystemClock;
 use curfew_verifier::core::Core;
 use curfew_verifier::feed::Tracker;
 use forge::Forge;
+use scenario::Scenario;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
-use story::Story;
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/vectors")
 }
 
 /// Reads the scenarios by name, regenerating the files first if `CURFEW_MAKE_VECTORS` is set.
-fn on_disk() -> BTreeMap<String, Story> {
+fn on_disk() -> BTreeMap<String, Scenario> {
     static ANEW: Once = Once::new();
     ANEW.call_once(|| {
         if std::env::var_os("CURFEW_MAKE_VECTORS").is_some() {
-            stories::all(&Forge::draw()).iter().for_each(write);
+            scenarios::all(&Forge::draw()).iter().for_each(write);
         }
     });
     let files = std::fs::read_dir(folder())
@@ -42,49 +42,54 @@ fn on_disk() -> BTreeMap<String, Story> {
         .collect()
 }
 
-fn write(story: &Story) {
+fn write(scenario: &Scenario) {
     std::fs::write(
-        folder().join(format!("{}.json", story.name)),
-        story.to_file(),
+        folder().join(format!("{}.json", scenario.name)),
+        scenario.to_file(),
     )
     .expect("a file of the vectors");
 }
 
-fn read(path: &Path) -> Story {
+fn read(path: &Path) -> Scenario {
     let text = std::fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let story: Story =
+    let scenario: Scenario =
         serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert_eq!(
         path.file_stem().and_then(|it| it.to_str()),
-        Some(story.name.as_str()),
+        Some(scenario.name.as_str()),
         "a file has the name of its story"
     );
-    story
+    scenario
 }
 
 #[test]
 fn files_match_the_stories_in_code() {
-    let (on_disk, told) = (on_disk(), stories::all(&Forge::draw()));
-    let mut names: Vec<&str> = told.iter().map(|story| story.name.as_str()).collect();
+    let (on_disk, received) = (on_disk(), scenarios::all(&Forge::draw()));
+    let mut names: Vec<&str> = received
+        .iter()
+        .map(|scenario| scenario.name.as_str())
+        .collect();
     names.sort_unstable();
     let files: Vec<&String> = on_disk.keys().collect();
     assert_eq!(
         files, names,
         "CURFEW_MAKE_VECTORS=1 tells them anew; remove what is told no more"
     );
-    for story in told {
-        let file = &on_disk[&story.name];
+    for scenario in received {
+        let file = &on_disk[&scenario.name];
         assert_eq!(
             file.without_chance(),
-            story.without_chance(),
+            scenario.without_chance(),
             "{}: CURFEW_MAKE_VECTORS=1 tells it anew",
-            story.name
+            scenario.name
         );
         assert_eq!(
-            serde_json::from_str::<Story>(&file.to_file()).ok().as_ref(),
+            serde_json::from_str::<Scenario>(&file.to_file())
+                .ok()
+                .as_ref(),
             Some(file),
             "{}: the form of the files",
-            story.name
+            scenario.name
         );
     }
 }
@@ -133,9 +138,9 @@ fn examples_in_the_documentation_are_readable() {
 
 #[test]
 fn our_own_verifier_passes_every_story() {
-    for story in on_disk().values() {
+    for scenario in on_disk().values() {
         for at_a_time in [1 << 20, 1, 7] {
-            run::run(story, at_a_time);
+            run::run(scenario, at_a_time);
         }
     }
 }

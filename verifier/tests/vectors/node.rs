@@ -63,13 +63,13 @@ impl ScriptedNode {
         }
     }
 
-    fn pulse(&self, ms: u64) -> Map<String, Value> {
-        let pulse = json!({
+    fn freshness_fields(&self, ms: u64) -> Map<String, Value> {
+        let freshness_fields = json!({
             "index": self.index, "fresh": self.fresh, "staleness_ms": self.staleness_ms, "max_staleness_ms": self.max_staleness_ms,
             "boot": self.boot, "t_ms": self.t0_ms + ms, "now": moment(ms),
         });
-        if let Value::Object(pulse) = pulse {
-            pulse
+        if let Value::Object(freshness_fields) = freshness_fields {
+            freshness_fields
         } else {
             Map::new()
         }
@@ -86,7 +86,7 @@ impl ScriptedNode {
 
     /// A `hello` that comes before a `resync`, and so has no id.
     pub(crate) fn hello_without_id(&self, ms: u64, nonce: Option<&str>) -> String {
-        let mut data = self.pulse(ms);
+        let mut data = self.freshness_fields(ms);
         data.insert("subscriber".to_owned(), json!("1-subscriber"));
         data.insert("cluster".to_owned(), json!(self.cluster));
         data.insert("heartbeat_ms".to_owned(), json!(250));
@@ -103,7 +103,7 @@ impl ScriptedNode {
 
     /// A heartbeat to a stream that is ahead of the node.
     pub(crate) fn beat_without_id(&self, ms: u64) -> String {
-        event("heartbeat", &Value::Object(self.pulse(ms)))
+        event("heartbeat", &Value::Object(self.freshness_fields(ms)))
     }
 
     /// A page of the list that is sent at a moment.
@@ -114,7 +114,7 @@ impl ScriptedNode {
         revocations: &[String],
         next_cursor: Option<&str>,
     ) -> String {
-        let mut body = self.pulse(ms);
+        let mut body = self.freshness_fields(ms);
         let revocations: Vec<Value> = revocations
             .iter()
             .map(|it| serde_json::from_str(it).expect("a revocation"))
@@ -130,7 +130,7 @@ impl ScriptedNode {
 
     /// The response to an acknowledgement, sent at a moment.
     pub(crate) fn ack(&self, ms: u64, nonce: Option<&str>) -> String {
-        let mut body = self.pulse(ms);
+        let mut body = self.freshness_fields(ms);
         if let Some(nonce) = nonce {
             body.insert("nonce".to_owned(), json!(nonce));
         }

@@ -1,7 +1,7 @@
 //! Runs a scenario against this crate's verifier: the tracker receives the messages, and the core
 //! verifies the JWTs.
 
-use super::story::{Act, Step, Story, Verdict};
+use super::scenario::{Act, Scenario, Step, Verdict};
 use curfew_verifier::Refused;
 use curfew_verifier::clock::Clock;
 use curfew_verifier::core::Core;
@@ -15,12 +15,12 @@ const RENEWALS: usize = 1_000;
 
 /// Clocks that the scenario controls.
 #[derive(Default)]
-struct Told {
+struct ScenarioClock {
     boot_us: AtomicU64,
     wall_ms: AtomicU64,
 }
 
-impl Clock for Told {
+impl Clock for ScenarioClock {
     fn boot_us(&self) -> u64 {
         self.boot_us.load(Ordering::SeqCst)
     }
@@ -31,8 +31,8 @@ impl Clock for Told {
 }
 
 struct Run<'a> {
-    story: &'a Story,
-    clocks: Arc<Told>,
+    scenario: &'a Scenario,
+    clocks: Arc<ScenarioClock>,
     core: Arc<Core>,
     tracker: Tracker,
     /// Whether the stream could not be read. Then the rest of it is ignored.
@@ -42,28 +42,28 @@ struct Run<'a> {
 }
 
 /// Runs a scenario, delivering the stream in chunks of `at_a_time` bytes.
-pub(crate) fn run(story: &Story, at_a_time: usize) {
-    let clocks = Arc::<Told>::default();
+pub(crate) fn run(scenario: &Scenario, at_a_time: usize) {
+    let clocks = Arc::<ScenarioClock>::default();
     let settings = curfew_verifier::Settings {
-        issuer: Some(story.settings.issuer.clone()),
-        audience: Some(story.settings.audience.clone()),
-        leeway: Duration::from_secs(story.settings.leeway_seconds),
+        issuer: Some(scenario.settings.issuer.clone()),
+        audience: Some(scenario.settings.audience.clone()),
+        leeway: Duration::from_secs(scenario.settings.leeway_seconds),
         ..curfew_verifier::Settings::default()
     };
     let core = Arc::new(Core::new(settings, clocks.clone()));
     let mut run = Run {
-        story,
+        scenario,
         clocks,
         tracker: Tracker::new(core.clone()),
         core,
         broken: false,
         at_a_time,
     };
-    for (number, step) in story.steps.iter().enumerate() {
+    for (number, step) in scenario.steps.iter().enumerate() {
         run.step(step).unwrap_or_else(|wrong| {
             panic!(
                 "{}, step {number} in pieces of {at_a_time}: {wrong}\n{step:?}",
-                story.name
+                scenario.name
             )
         });
     }
@@ -82,7 +82,7 @@ impl Run<'_> {
             Act::Ack(body) => drop(self.tracker.acknowledged(body.as_bytes())),
             Act::Jwks(name) => {
                 let _ = self.core.keys_wanted();
-                drop(self.tracker.jwks(self.story.jwks[name].as_bytes()));
+                drop(self.tracker.jwks(self.scenario.jwks[name].as_bytes()));
             }
             Act::Opened(_) => {
                 self.tracker.opened();
@@ -92,7 +92,7 @@ impl Run<'_> {
             Act::Verify { jwt, verdict } => {
                 return is(
                     "the verdict",
-                    self.verdict(&self.story.jwts[jwt])?,
+                    self.verdict(&self.scenario.jwts[jwt])?,
                     *verdict,
                 );
             }

@@ -12,11 +12,11 @@ pub(crate) const BOOT_US: u64 = 1_000_000_000;
 /// One scenario.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Story {
+pub(crate) struct Scenario {
     pub(crate) name: String,
     /// What the scenario demonstrates.
     pub(crate) says: String,
-    pub(crate) settings: StorySettings,
+    pub(crate) settings: ScenarioSettings,
     /// The responses of the JWKS route, by name.
     pub(crate) jwks: BTreeMap<String, String>,
     pub(crate) jwts: BTreeMap<String, String>,
@@ -26,7 +26,7 @@ pub(crate) struct Story {
 /// The settings of the verifier.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StorySettings {
+pub(crate) struct ScenarioSettings {
     pub(crate) issuer: String,
     pub(crate) audience: String,
     pub(crate) leeway_seconds: u64,
@@ -82,7 +82,7 @@ pub(crate) enum Verdict {
     SessionChanged,
 }
 
-impl Story {
+impl Scenario {
     /// The content of the file, with one line for each text and each step.
     pub(crate) fn to_file(&self) -> String {
         let line = |value: &dyn erased::Line| value.line();
@@ -140,7 +140,7 @@ mod erased {
 /// Builds a scenario. Time starts at 0, and the verifier's and nodes' clocks advance with it unless
 /// the scenario changes them.
 pub(crate) struct Teller {
-    pub(crate) story: Story,
+    pub(crate) scenario: Scenario,
     pub(crate) forge: Forge,
     /// The current scenario time, in microseconds.
     pub(crate) at_us: u64,
@@ -153,12 +153,12 @@ pub(crate) struct Teller {
 
 impl Teller {
     pub(crate) fn new(forge: &Forge, name: &str, says: &str) -> Self {
-        let settings = StorySettings {
+        let settings = ScenarioSettings {
             issuer: super::forge::ISSUER.to_owned(),
             audience: super::forge::AUDIENCE.to_owned(),
             leeway_seconds: 5,
         };
-        let story = Story {
+        let scenario = Scenario {
             name: name.to_owned(),
             says: says.to_owned(),
             settings,
@@ -167,7 +167,7 @@ impl Teller {
             steps: Vec::new(),
         };
         let mut teller = Self {
-            story,
+            scenario,
             forge: forge.clone(),
             at_us: 0,
             wall_off_ms: 0,
@@ -195,7 +195,7 @@ impl Teller {
 
     /// Advances the scenario to this time, in microseconds.
     pub(crate) fn at_exactly(&mut self, us: u64) -> &mut Self {
-        assert!(us >= self.at_us, "{}: time goes on", self.story.name);
+        assert!(us >= self.at_us, "{}: time goes on", self.scenario.name);
         self.at_us = us;
         self
     }
@@ -212,7 +212,7 @@ impl Teller {
         let wall_ms = (WALL_MS + self.ms())
             .checked_add_signed(self.wall_off_ms)
             .expect("the clock has begun");
-        self.story.steps.push(Step {
+        self.scenario.steps.push(Step {
             boot_us: self.boot_us(),
             wall_ms,
             act,
@@ -231,7 +231,7 @@ impl Teller {
     /// Adds JWTs under names.
     pub(crate) fn jwts(&mut self, jwts: &[(&str, Jwt)]) -> &mut Self {
         for (name, jwt) in jwts {
-            self.story
+            self.scenario
                 .jwts
                 .insert((*name).to_owned(), self.forge.sign(jwt));
         }
@@ -240,13 +240,13 @@ impl Teller {
 
     /// Adds a string that is not one of the cluster's JWTs.
     pub(crate) fn token(&mut self, name: &str, text: String) -> &mut Self {
-        self.story.jwts.insert(name.to_owned(), text);
+        self.scenario.jwts.insert(name.to_owned(), text);
         self
     }
 
     /// Adds a JWKS, which arrives now.
     pub(crate) fn jwks(&mut self, name: &str, text: String) -> &mut Self {
-        self.story.jwks.insert(name.to_owned(), text);
+        self.scenario.jwks.insert(name.to_owned(), text);
         self.step(Act::Jwks(name.to_owned()))
     }
 
@@ -268,9 +268,9 @@ impl Teller {
 
     pub(crate) fn verify(&mut self, jwt: &str, verdict: Verdict) -> &mut Self {
         assert!(
-            self.story.jwts.contains_key(jwt),
+            self.scenario.jwts.contains_key(jwt),
             "{}: there is no {jwt}",
-            self.story.name
+            self.scenario.name
         );
         self.step(Act::Verify {
             jwt: jwt.to_owned(),

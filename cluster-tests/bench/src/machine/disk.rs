@@ -25,9 +25,9 @@ pub struct FileSystem(u64);
 /// # Errors
 /// When the file system cannot be determined, with the reason.
 pub fn kind(folder: &Path) -> Result<FileSystem, String> {
-    let told = statfs(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+    let received = statfs(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
     #[expect(clippy::cast_sign_loss, reason = "a magic number is bits")]
-    Ok(FileSystem(told.f_type as u64 & 0xffff_ffff))
+    Ok(FileSystem(received.f_type as u64 & 0xffff_ffff))
 }
 
 impl FileSystem {

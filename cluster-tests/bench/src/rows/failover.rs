@@ -18,10 +18,10 @@ pub(super) fn measure(bench: &Bench<'_>) -> Vec<Line> {
 fn kill_to_write_ms(nodes: &Nodes) -> f64 {
     let (client, leader) = (nodes.client("failover"), nodes.all_fresh());
     // After this write, the followers have just heard the leader, as they have under load.
-    client.start_surely(leader, "before");
+    client.start_with_retry(leader, "before");
     let killed_us = now_us();
     nodes.kill(leader);
-    client.start_surely(leader % NODES + 1, "after");
+    client.start_with_retry(leader % NODES + 1, "after");
     let time_ms = ms_since(killed_us);
     nodes.start(leader);
     time_ms

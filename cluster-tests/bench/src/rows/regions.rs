@@ -41,7 +41,7 @@ fn lines(bench: &Bench<'_>, nodes: &Nodes, round_trip_ms: u64) -> [Line; 3] {
         let (client, leader) = (nodes.client("regions"), nodes.all_fresh());
         let follower = leader % NODES + 1;
         let stream = nodes.follow_only(follower, None);
-        let session = client.start_surely(leader, "ada");
+        let session = client.start_with_retry(leader, "ada");
 
         let mut times_ms = [(); READS].map(|()| {
             let began_us = now_us();
@@ -52,7 +52,7 @@ fn lines(bench: &Bench<'_>, nodes: &Nodes, round_trip_ms: u64) -> [Line; 3] {
         times_ms.sort_by(f64::total_cmp);
         reads.push(times_ms[READS / 2]);
 
-        let acked_us = client.revoke_surely(leader, &session).t1;
+        let acked_us = client.revoke_with_retry(leader, &session).t1;
         let heard_us = stream.wait("the revocation", |events| {
             let event = events.iter().find(|it| it.event == "revocation")?;
             Some(event.at)
@@ -61,7 +61,7 @@ fn lines(bench: &Bench<'_>, nodes: &Nodes, round_trip_ms: u64) -> [Line; 3] {
 
         let killed_us = now_us();
         nodes.kill(leader);
-        client.start_surely(follower, "after");
+        client.start_with_retry(follower, "after");
         failovers.push(ms_since(killed_us));
         nodes.start(leader);
     }

@@ -6,9 +6,9 @@ use super::connection::{Connections, RequestError};
 use super::journal::Journal;
 use super::options::SECOND_US;
 use super::session::{Session, TTL_SECONDS, start};
-use cluster_tests::chance::Chance;
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::TestCluster;
+use cluster_tests::rng::Rng;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -29,14 +29,14 @@ pub(super) fn sessions(rate: u64) -> u64 {
 
 /// Runs the load until the end of the soak.
 pub(super) fn run(cluster: &TestCluster, journal: &Journal, options: &SoakOptions) {
-    let (rate, chance) = (options.all_requests(), Chance::of_this_run("soak"));
+    let (rate, rng) = (options.all_requests(), Rng::of_this_run("soak"));
     let clients = rate.div_ceil(CLIENT_RATE).min(CLIENTS_MAX);
     std::thread::scope(|scope| {
         for nth in 0..clients {
             let mut client = Client {
                 journal,
                 options,
-                chance: chance.branch(nth),
+                rng: rng.branch(nth),
                 places: (0..sessions(options.requests).div_ceil(clients))
                     .map(|_| None)
                     .collect(),
@@ -66,7 +66,7 @@ type Outcome = (Operation, Result<(), RequestError>);
 struct Client<'a> {
     journal: &'a Journal,
     options: &'a SoakOptions,
-    chance: Chance,
+    rng: Rng,
     places: Vec<Option<Session>>,
     /// Sessions that were logged out or left to expire, by the time of their check.
     ended: BTreeMap<u64, Session>,
@@ -81,7 +81,7 @@ impl Client<'_> {
                 due_us.saturating_sub(journal.elapsed_us()),
             ));
             nodes.retain(|id, _| journal.nodes().contains_key(id));
-            if let Some(id) = journal.ready_node(self.chance.bits()) {
+            if let Some(id) = journal.ready_node(self.rng.bits()) {
                 let node = nodes
                     .entry(id)
                     .or_insert_with(|| Connections::new(cluster, id));
@@ -92,19 +92,19 @@ impl Client<'_> {
     }
 
     fn send_next(&mut self, node: &mut Connections<'_>) -> Outcome {
-        if self.chance.below(self.options.all_requests()) >= self.options.requests {
-            return (Operation::Login, start(node, self.chance.bits()).map(drop));
+        if self.rng.below(self.options.all_requests()) >= self.options.requests {
+            return (Operation::Login, start(node, self.rng.bits()).map(drop));
         }
         if let Some(due) = self.ended.first_entry().filter(|it| *it.key() <= now_us()) {
             return (Operation::CheckEnded, due.remove().check_ended(node));
         }
-        let place = self.chance.below(self.places.len() as u64) as usize;
+        let place = self.rng.below(self.places.len() as u64) as usize;
         let Some(session) = self.places[place].as_mut().filter(|it| it.is_usable()) else {
             return self.log_in(node, place);
         };
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0..52 => (Operation::Read, session.read(node)),
-            52..82 => (Operation::Change, session.change(node, self.chance.bits())),
+            52..82 => (Operation::Change, session.change(node, self.rng.bits())),
             82..90 => (Operation::Renewal, session.renew(node)),
             90..98 => (Operation::Touch, session.touch(node)),
             // The user leaves without a logout, and another user comes.
@@ -112,7 +112,7 @@ impl Client<'_> {
             _ => {
                 let result = session.log_out(node);
                 // Early enough that the expiry seldom hides a lost logout.
-                let check_us = now_us() + self.chance.below(TTL_SECONDS * SECOND_US / 2);
+                let check_us = now_us() + self.rng.below(TTL_SECONDS * SECOND_US / 2);
                 self.leave(place, result.is_ok().then_some(check_us));
                 (Operation::Logout, result)
             }
@@ -126,7 +126,7 @@ impl Client<'_> {
             3..20 => 5_000,
             _ => 500,
         };
-        let session = Session::log_in(node, self.chance.bits(), bytes, self.chance.percent(50));
+        let session = Session::log_in(node, self.rng.bits(), bytes, self.rng.percent(50));
         let result = session.map(|session| {
             self.journal.counts().stored_bytes += bytes as u64;
             self.places[place] = Some(session);

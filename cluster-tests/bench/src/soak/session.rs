@@ -3,9 +3,9 @@
 use super::connection::{Connections, RequestError};
 use super::options::SECOND_US;
 use crate::requests::{AUTHENTICATE, Credentials, REVOKE, START, credentials};
-use cluster_tests::chance::Chance;
 use cluster_tests::clock::now_us;
 use cluster_tests::redis_client::RedisAnswer;
+use cluster_tests::rng::Rng;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -185,11 +185,11 @@ impl Session {
     /// What Express stores for a user, filled up with digits that follow from the version.
     fn data(&self, version: u64) -> String {
         const COOKIE: &str = r#"{"originalMaxAge":null,"httpOnly":true,"path":"/"}"#;
-        let (user, mut chance) = (self.user, Chance::from_seed(version));
+        let (user, mut rng) = (self.user, Rng::from_seed(version));
         let mut data =
             format!(r#"{{"cookie":{COOKIE},"passport":{{"user":"soak-{user:x}"}},"basket":""#);
         while data.len() < self.bytes {
-            write!(data, "{:x}", chance.bits()).expect("a string grows");
+            write!(data, "{:x}", rng.bits()).expect("a string grows");
         }
         data.truncate(self.bytes - 2);
         data + "\"}"

@@ -41,8 +41,8 @@ const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
 
 /// A cluster of three for the applications.
 #[must_use]
-pub fn cluster_plan(story: &str) -> ClusterPlan {
-    ClusterPlan::new(story, 3)
+pub fn cluster_plan(scenario: &str) -> ClusterPlan {
+    ClusterPlan::new(scenario, 3)
         .production_timers()
         .redis(USER_FIELDS)
         .sentinels()

@@ -17,11 +17,11 @@ use cluster_tests::facts;
 fn lost_node_logs_nobody_out() {
     let cluster =
         TestCluster::formed_as(applications::cluster_plan("applications_lose_their_node"));
-    let mut judge = |name: &str, result: &ExampleResult| match result {
+    let mut evaluate = |name: &str, result: &ExampleResult| match result {
         ExampleResult::Works => println!("{name}"),
         ExampleResult::Skipped(why) => test_support::skip(&format!("{name}: {why}")),
         ExampleResult::Failed(why) => panic!("{name}: {why}"),
     };
-    applications::run_failover(&["Express", "Django"], &cluster, &mut judge);
-    facts::happy_end(&cluster);
+    applications::run_failover(&["Express", "Django"], &cluster, &mut evaluate);
+    facts::check_final_state(&cluster);
 }

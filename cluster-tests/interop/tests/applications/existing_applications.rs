@@ -24,5 +24,5 @@ fn existing_applications_get_log_out_everywhere() {
             ExampleResult::Failed(why) => panic!("{name}: {why}"),
         }
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

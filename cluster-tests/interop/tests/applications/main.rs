@@ -1,4 +1,4 @@
-//! Cluster tests with Node.js and Python applications. Run them with `scripts/interop stories`.
+//! Cluster tests with Node.js and Python applications. Run them with `scripts/interop scenarios`.
 
 mod applications_lose_their_node;
 mod existing_applications;

@@ -48,9 +48,9 @@ fn python_verifier_survives_leader_kills() {
         TestCluster::formed_as(ClusterPlan::new("python_verifier", 3).production_timers());
     let client = cluster.client("story");
     let sessions: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "ada"))
+        .map(|node| client.start_with_retry(node, "ada"))
         .collect();
-    let spared = client.start_surely(1, "eve");
+    let spared = client.start_with_retry(1, "eve");
     let mut verifier = PythonVerifier::follow(&cluster, &[1, 2, 3]);
     verifier.comes_to("accepted", &spared);
     sessions
@@ -71,7 +71,7 @@ fn python_verifier_survives_leader_kills() {
     sessions
         .iter()
         .for_each(|session| verifier.comes_to("session_revoked", session));
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 
     let leader = cluster.wait_leader();
     let leaver = 1 + leader % 3;
@@ -139,7 +139,7 @@ impl PythonVerifier {
     /// Revokes a session through a node, and checks the verdicts from the acknowledgement on.
     #[track_caller]
     fn refused_in_time(&mut self, client: &RecordingClient, node: u64, session: &StartedSession) {
-        let acknowledged = client.revoke_surely(node, session).t1;
+        let acknowledged = client.revoke_with_retry(node, session).t1;
         wait_until("the verifier says that the session was revoked", || {
             let begun = now_us();
             let said = self.ask(session);

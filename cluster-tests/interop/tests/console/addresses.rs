@@ -32,7 +32,7 @@ fn console_finds_and_keeps_its_place() {
         Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("addresses", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("addresses", 1).settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("story");
     let console = format!("http://{}/console", cluster.admin(1));
@@ -73,7 +73,7 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
         json!({"attributes": {"ip_address": "2001:db8::7"}}),
     );
     let own = start("bob", json!({"session_token": OWN_TOKEN}));
-    client.revoke_surely(1, &start("gone", json!({})));
+    client.revoke_with_retry(1, &start("gone", json!({})));
 
     let bearer = format!("Bearer {}", ann.jwt);
     for (text, session) in [
@@ -299,7 +299,7 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
 
     let key = key.as_str().expect("the API key");
     let shop = cluster.client("shop").with_key(key);
-    let _ = shop.start_surely(1, "carol");
+    let _ = shop.start_with_retry(1, "carol");
     view(browser, "sessions/carol", "Revoke all");
     browser.clicks("Revoke all");
     browser.sees("By application: 1 in shop");

@@ -81,8 +81,8 @@ fn members_say_how_fresh_they_are() {
     shows_fresh(&cluster, &json!([true, true, true]));
     names_earlier_releases(&cluster, &json!([3]));
     let client = cluster.client("story");
-    let session = client.start_surely(3, "ada");
-    client.revoke_surely(1, &session);
+    let session = client.start_with_retry(3, "ada");
+    client.revoke_with_retry(1, &session);
 
     cluster.speaks_newest(3);
     cluster.terminate(3);
@@ -135,7 +135,7 @@ fn receipt_is_drawn_while_it_arrives() {
         }
     });
 
-    client.start_surely(1, "ada");
+    client.start_with_retry(1, "ada");
     let paused = if cluster.wait_leader() == 3 { 2 } else { 3 };
     view(&browser, "sessions/ada", "1 active session");
     browser.clicks("Revoke all");
@@ -169,7 +169,7 @@ fn receipt_is_drawn_while_it_arrives() {
 
     is_cut_off_and_back(&browser, &cluster);
 
-    client.start_surely(1, "eve");
+    client.start_with_retry(1, "eve");
     view(&browser, "sessions", "Respond to a leak");
     browser.clicks("Revoke older sessions for all users");
     browser.clicks("Now");

@@ -83,7 +83,7 @@ fn first_click(page: DemoPage<'_>) {
     shows_the_measured_figure(page);
 
     page.shows("#ordinary", "Still accepts for");
-    let left = page.story()["ordinary"]["seconds_left"]
+    let left = page.scenario()["ordinary"]["seconds_left"]
         .as_u64()
         .expect("the library accepts");
     assert!((140..=300).contains(&left), "{left}");
@@ -208,7 +208,7 @@ fn key_opens_the_console(page: DemoPage<'_>) {
 }
 
 fn shows_the_measured_figure(page: DemoPage<'_>) {
-    let measured = page.story()["logouts"]["last"]["ms"]
+    let measured = page.scenario()["logouts"]["last"]["ms"]
         .as_f64()
         .expect("a figure");
     let shown: f64 = page

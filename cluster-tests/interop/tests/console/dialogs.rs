@@ -43,11 +43,11 @@ fn dangerous_dialogs_need_more_than_enter() {
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("dialogs", 1)
             .redis(&[])
-            .settings(cluster_tests::cluster::PATIENT_SETTINGS),
+            .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("story");
     let sessions: Vec<_> = (0..USERS)
-        .map(|user| client.start_surely(1, &format!("user-{user}")))
+        .map(|user| client.start_with_retry(1, &format!("user-{user}")))
         .collect();
     let scopes = json!([
         "sessions:read",
@@ -83,7 +83,7 @@ fn dangerous_dialogs_need_more_than_enter() {
     );
     let mut redis =
         RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
-    redis.ask_surely(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
+    redis.ask_until_applied(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
     view("overview", "root: 1 session, 0 with a user");
     view("sessions/ann", "root: 1 session, 0 with a user");
     view(
@@ -91,7 +91,7 @@ fn dangerous_dialogs_need_more_than_enter() {
         "No sessions were found for this user, but Curfew may not have identified all of them.",
     );
     close(&browser);
-    redis.ask_surely(&["DEL", "sess:unseen"]);
+    redis.ask_until_applied(&["DEL", "sess:unseen"]);
 
     view("sessions", "Respond to a leak");
     press_enter_again_and_again(&browser);

@@ -32,7 +32,8 @@ fn console_connects_the_first_application() {
     let plan = ClusterPlan::new("first_application", 1)
         .redis(&[])
         .sentinels();
-    let cluster = TestCluster::formed_as(plan.settings(cluster_tests::cluster::PATIENT_SETTINGS));
+    let cluster =
+        TestCluster::formed_as(plan.settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS));
     let looks = Looks::load();
     let zone = json!({"timezoneId": "Asia/Tokyo"});
     browser.devtools("Emulation.setTimezoneOverride", &zone);
@@ -64,7 +65,7 @@ fn console_connects_the_first_application() {
     let address = address.parse().expect("an address");
     let mut redis = RedisClient::connect(address, key).expect("the pasted URL works");
     let mut save = |key, value: Value| {
-        let answer = redis.ask_surely(&["SET", key, &value.to_string(), "EX", "600"]);
+        let answer = redis.ask_until_applied(&["SET", key, &value.to_string(), "EX", "600"]);
         assert_eq!(answer, RedisAnswer::Word("OK".to_owned()));
     };
     save("sess:1", json!({"cart": 1}));

@@ -38,7 +38,8 @@ fn readers_see_100000_users_and_change_none() {
         Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("many_sessions", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("many_sessions", 1)
+            .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("story");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});

@@ -84,7 +84,7 @@ fn console_shows_and_ends_sessions() {
     };
     let looks = Looks::load();
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("tour", 3).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("tour", 3).settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("story");
 
@@ -130,7 +130,7 @@ fn console_shows_and_ends_sessions() {
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     let client = cluster.client("laptop");
     // A node that has just started holds its first confirmation back for as long as a lease lasts.
-    let first = cluster.client("first").everywhere().patience(DEADLINE);
+    let first = cluster.client("first").everywhere().time_limit(DEADLINE);
     first.revoke_user(1, "nobody", None).done("a confirmation");
     let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
     verifiers.iter().for_each(AckingSubscriber::wait_counted);
@@ -175,7 +175,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
 
     let receipt = "return document.querySelector('.receipt').innerText.split('Revoked by')[0]";
     let link = browser.run("return document.querySelector('.share a').hash");
-    let told = browser.run(receipt);
+    let received = browser.run(receipt);
     browser.presses(ENTER);
     has_dialog(browser, false);
     browser.sees("2 active sessions");
@@ -185,7 +185,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     let link = link.as_str().expect("a link");
     browser.go(&format!("http://{}/console{link}", cluster.admin(2)));
     sign_in(browser, cluster.root_key(), "“Laptop stolen”");
-    assert_eq!(browser.run(receipt), told);
+    assert_eq!(browser.run(receipt), received);
     looks.check(browser, "a kept receipt");
     browser.clicks("View session");
     browser.sees("Session for ada");
@@ -230,7 +230,7 @@ fn fill_the_plots(cluster: &TestCluster) {
 }
 
 fn shows_odd_texts(browser: &Browser, looks: &Looks, client: &RecordingClient) {
-    client.start_surely(1, HTML);
+    client.start_with_retry(1, HTML);
     browser.types("what", &format!("{HTML}\n"));
     browser.waits(&format!(
         "document.querySelector('h1').innerText === {}",

@@ -8,7 +8,7 @@ pub(crate) mod tables;
 
 use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
 use curfew_platform::clock::wait::sleep;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::{LogPos, Stats, StoreError};
 use log::{Log, LogFile};
 use snapshots::{SnapshotFile, Snapshots};
@@ -43,7 +43,7 @@ impl Disk {
     #[must_use]
     pub fn empty() -> Self {
         Self(Arc::new(Mutex::new(DiskContent {
-            store: dice::store_uuid(),
+            store: random::store_uuid(),
             cluster: None,
             history: DiskHistory::default(),
             log: LogFile::default(),

@@ -77,15 +77,15 @@ async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection)
                 "position": page.position.to_string(),
                 "next_cursor": page.next_after.map(|after| after.to_string()),
             });
-            merged(members, json!(page.pulse))
+            merged(members, json!(page.freshness_fields))
         }
         ApiRequest::Ack {
             nonce,
             subscriber,
             index,
         } => {
-            let pulse = cluster.ack(subscriber, ROOT_KEY_NAME.to_owned(), index, 0);
-            merged(json!({"nonce": nonce}), json!(pulse.await.ok()?))
+            let freshness_fields = cluster.ack(subscriber, ROOT_KEY_NAME.to_owned(), index, 0);
+            merged(json!({"nonce": nonce}), json!(freshness_fields.await.ok()?))
         }
         ApiRequest::Stream { nonce, after } => return stream(&hub, nonce, after, to).await,
     };
@@ -115,8 +115,8 @@ async fn stream(hub: &Hub, nonce: String, after: Option<String>, mut to: Connect
     }
 }
 
-fn merged(mut members: Value, pulse: Value) -> String {
-    for (name, value) in pulse.as_object().into_iter().flatten() {
+fn merged(mut members: Value, freshness_fields: Value) -> String {
+    for (name, value) in freshness_fields.as_object().into_iter().flatten() {
         members[name] = value.clone();
     }
     members.to_string()

@@ -9,9 +9,9 @@ use curfew_model::command::{
     NewWebhook, NoteDelivery, Reread, RereadSession, RetireSigningKeys, RotateSigningKey,
     SetFields, SetKeyRules, SetPolicy, Touch, WebhookChange,
 };
-use curfew_model::domain::{Moment, Owner, Policy, SecretHash};
+use curfew_model::domain::{Owner, Policy, SecretHash, Timestamp};
 use curfew_platform::clock::wait::sleep;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::State;
 use simulated_machine::chance::{below, magnitude, one_in, within};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use std::time::Duration;
 const WEBHOOK: &str = "audit";
 
 /// Returns the next command of one periodic task, if it has work. The number limits its size.
-type Duty = fn(&State, Moment, u64) -> Option<Command>;
+type Duty = fn(&State, Timestamp, u64) -> Option<Command>;
 
 const DUTIES: [Duty; 8] = [
     |state, now, max| {
@@ -42,7 +42,7 @@ const DUTIES: [Duty; 8] = [
     },
     |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout(())),
     plain::move_keys,
-    walk,
+    reindex,
     deliver,
 ];
 
@@ -60,9 +60,10 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 /// Finds in each stored session the user that it has already.
-fn walk(state: &State, now: Moment, max: u64) -> Option<Command> {
-    let walk = state.walk()?;
-    let (revs, next) = state.sessions_of_application(WEB, now, walk.next..walk.index, max as usize);
+fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
+    let reindex = state.reindex()?;
+    let (revs, next) =
+        state.sessions_of_application(WEB, now, reindex.next..reindex.index, max as usize);
     let stored = revs.into_iter().filter_map(|rev| {
         let (session, data) = (state.session_by_rev(rev)?, state.data(rev)?);
         Some(RereadSession {
@@ -75,13 +76,13 @@ fn walk(state: &State, now: Moment, max: u64) -> Option<Command> {
         })
     });
     Some(Command::Reread(Reread {
-        walk: walk.index,
+        reindex: reindex.index,
         sessions: stored.collect(),
-        next: next.or(Some(walk.index)),
+        next: next.or(Some(reindex.index)),
     }))
 }
 
-fn deliver(state: &State, _: Moment, max: u64) -> Option<Command> {
+fn deliver(state: &State, _: Timestamp, max: u64) -> Option<Command> {
     let webhook = state.webhook(WEBHOOK)?;
     let message = state.next_message(webhook, webhook.cursor)?;
     Some(Command::NoteDelivery(NoteDelivery {
@@ -101,11 +102,11 @@ fn any_command(node: &Node, state: &State) -> Command {
     match below(11) {
         0 => Command::AddApplication(AddApplication {
             api_key: CreateApiKey {
-                id: dice::api_key_id(),
+                id: random::api_key_id(),
                 name: SHOP.to_owned(),
                 application: SHOP.to_owned(),
                 scopes: 1,
-                hash: SecretHash(dice::bytes()),
+                hash: SecretHash(random::bytes()),
                 expires_at: None,
                 by: BY.to_owned(),
             },
@@ -154,7 +155,7 @@ fn webhook_change(node: &Node) -> WebhookChange {
     WebhookChange::Add(NewWebhook {
         url: "https://receiver.test".to_owned(),
         application: None,
-        secret: node.ring.encrypt(&owner, b"secret", dice::bytes()),
+        secret: node.ring.encrypt(&owner, b"secret", random::bytes()),
         by: BY.to_owned(),
     })
 }

@@ -17,7 +17,7 @@ use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{DisabledTasks, Event, Init};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::View;
 use history_checker::Violation;
 use simulated_machine::Disk;
@@ -160,7 +160,7 @@ impl Node {
             listener: events.clone(),
             hub: hub.clone(),
             init: Arc::new(move |cluster_id, now| {
-                let nonces = [dice::bytes(), dice::bytes()];
+                let nonces = [random::bytes(), random::bytes()];
                 Ok(Init {
                     cluster_id,
                     issuer: ISSUER.to_owned(),

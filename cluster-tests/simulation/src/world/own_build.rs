@@ -10,7 +10,7 @@ pub(super) use without_flags::*;
 mod with_flags {
     use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
 
-    pub(crate) use curfew_platform::dice::seed;
+    pub(crate) use curfew_platform::random::seed;
     pub(crate) use std::convert::identity as for_consensus;
     pub(crate) use tokio::time::advance;
 
@@ -19,7 +19,7 @@ mod with_flags {
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
-            .rng_seed(RngSeed::from_bytes(&curfew_platform::dice::bytes::<8>()))
+            .rng_seed(RngSeed::from_bytes(&curfew_platform::random::bytes::<8>()))
             .unhandled_panic(UnhandledPanic::ShutdownRuntime)
             .build();
         runtime.expect("a runtime without I/O needs nothing")

@@ -7,8 +7,8 @@ use curfew_model::command::{
     AddToCounter, AskedLifetime, Command, MoveKeys, MoveStep, MovedValue, PlainChange, PlainWrite,
     SetFields, SetKeyRules, SetPlain, StoredWrite, Transaction,
 };
-use curfew_model::domain::{Blob, Moment, Owner, PlainKeys, TokenHash, plain_slot};
-use curfew_platform::dice;
+use curfew_model::domain::{Blob, Owner, PlainKeys, Timestamp, TokenHash, plain_slot};
+use curfew_platform::random;
 use curfew_state::State;
 use simulated_machine::chance::{below, one_in, within};
 
@@ -68,14 +68,14 @@ pub(super) fn any_command(node: &Node, state: &State) -> Command {
 }
 
 /// The leader's next step after a change of the patterns.
-pub(super) fn move_keys(state: &State, now: Moment, max: u64) -> Option<Command> {
+pub(super) fn move_keys(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let store = state.moving_stores().next()?;
     let step = if store.plain.patterns.is_empty() {
         let (values, _) = state.plain_page(CACHE, now, 0, 1);
         values.first().map(|it| {
             MoveStep::ToSession(MovedValue {
                 token: it.token,
-                session_id: dice::session_id(),
+                session_id: random::session_id(),
                 user_id: None,
                 is_unreadable: false,
             })
@@ -92,7 +92,7 @@ pub(super) fn move_keys(state: &State, now: Moment, max: u64) -> Option<Command>
 }
 
 fn set(lifetime: AskedLifetime, must_exist: Option<bool>) -> PlainChange {
-    let value = Blob(dice::bytes::<8>().into());
+    let value = Blob(random::bytes::<8>().into());
     PlainChange::Set(SetPlain {
         value,
         lifetime,
@@ -113,7 +113,7 @@ fn write(
         token,
         name: Some(
             node.ring
-                .encrypt(&Owner::PlainKey(token), b"key", dice::bytes()),
+                .encrypt(&Owner::PlainKey(token), b"key", random::bytes()),
         ),
         database: 0,
         change,

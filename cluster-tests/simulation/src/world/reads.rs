@@ -8,7 +8,7 @@ use crate::history::{
 };
 use curfew_crypto::tokens::Mint;
 use curfew_model::domain::{Cause, Ending, Session, SessionStatus, TokenHash};
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::sync::Arc;
 
 pub(super) fn key_hash(key: StoredKey) -> TokenHash {
@@ -102,7 +102,7 @@ pub(super) fn mint_if_due(node: &Node, number: CallNumber, session: &Session) {
             session,
             policy: &node.plan.policy,
             now: node.cluster.now(),
-            jti: dice::public_id(),
+            jti: random::public_id(),
         });
         let minted = minted.expect("an active session of a user gets a JWT");
         held.push(HeldJwt {

@@ -10,7 +10,7 @@ use crate::history::{FeedEvent, JwtFacts, Place, Request, Response, Verdict};
 use bytes::BytesMut;
 use curfew_platform::clock::Clock;
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_verifier::Keys;
 use curfew_verifier::Refused;
 use curfew_verifier::Settings;
@@ -161,14 +161,14 @@ async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
         .ok()??;
     tracker.opened();
     let mut stream = begin_stream(node, position.index);
-    let patience = Duration::from_millis(magnitude(1_000..=8_000));
-    let mut renewal_due = Deadline::after(patience);
+    let time_limit = Duration::from_millis(magnitude(1_000..=8_000));
+    let mut renewal_due = Deadline::after(time_limit);
     loop {
         let event = timeout_at(renewal_due, events.next()).await.ok()??.ok()?;
         note_event(node, &mut stream, &event);
         let due = tracker.stream(&event).expect("a node has written it");
         if due.renewed {
-            renewal_due = Deadline::after(patience);
+            renewal_due = Deadline::after(time_limit);
         }
         list_if_owed(tracker, node).await?;
         if due.ack == AckDue::Now || one_in(50) {
@@ -204,7 +204,7 @@ async fn acknowledge(tracker: &mut Tracker, node: Host) {
 }
 
 fn new_nonce(tracker: &mut Tracker) -> String {
-    let nonce = dice::nonce();
+    let nonce = random::nonce();
     tracker.asked(&nonce);
     nonce
 }

@@ -16,10 +16,10 @@ use curfew_model::command::{
     Transaction, UserSelector, WithdrawSigningKey, WriteFacts,
 };
 use curfew_model::domain::{
-    Blob, Idempotency, Moment, Provider, ProviderLogout, ProviderUrls, SessionWriter,
-    SigningKeyRecord, SigningKeyState, TokenHash,
+    Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter, SigningKeyRecord,
+    SigningKeyState, Timestamp, TokenHash,
 };
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::State;
 use simulated_machine::chance::one_in;
 use simulated_machine::network::now_ms;
@@ -52,7 +52,7 @@ pub(super) fn next_key(node: &Node) -> SigningKeyRecord {
         &node.ring,
         now,
         state,
-        dice::bytes(),
+        random::bytes(),
         node.plan.policy.jwt_alg,
     )
 }
@@ -63,7 +63,7 @@ pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
         Place::Node(node.id.into()),
         Request::Other(command.variant()),
     );
-    let response = response(&node.cluster.propose(dice::command_id(), command).await);
+    let response = response(&node.cluster.propose(random::command_id(), command).await);
     notes::end_call(call, response);
     matches!(response, Response::Done { .. })
 }
@@ -93,7 +93,7 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
     };
     let proposed = node
         .cluster
-        .propose_keyed(dice::command_id(), command, idempotency);
+        .propose_keyed(random::command_id(), command, idempotency);
     let result = proposed.await;
     notes::end_call(call, response(&result));
     let Ok(done) = result else { return };
@@ -224,7 +224,7 @@ fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
             user_id: user_id(user),
             except_session_id: except.map(session_id),
         }),
-        Reach::Before(ms) => Selector::IssuedBefore(Moment(ms)),
+        Reach::Before(ms) => Selector::IssuedBefore(Timestamp(ms)),
         Reach::Linked(user, second) => {
             return Some(Command::LogOut(ProviderLogout {
                 provider: state.provider(&provider().name)?.index,
@@ -294,6 +294,6 @@ fn token_hash(session: CallNumber) -> TokenHash {
 }
 
 /// The provider's clock is right.
-fn moment(second: u64) -> Moment {
-    Moment(WALL_MS_AT_START + second * 1000)
+fn moment(second: u64) -> Timestamp {
+    Timestamp(WALL_MS_AT_START + second * 1000)
 }

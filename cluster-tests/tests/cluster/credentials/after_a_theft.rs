@@ -38,7 +38,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
     cluster.start_all();
     cluster.all_fresh();
     let client = cluster.client("story");
-    let session = client.start_surely(2, "ada");
+    let session = client.start_with_retry(2, "ada");
     let login = json!({"user_id": "eve"});
     let keyed = client
         .ask_with(
@@ -140,7 +140,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
     ];
     refused_everywhere(&cluster, &old_root_key, &sessions);
     purged(&cluster, index);
-    let young = cluster.client("story").start_surely(1, "ada");
+    let young = cluster.client("story").start_with_retry(1, "ada");
     wait_until("the verifier accepts a JWT of the new key", || {
         verifier
             .verify(&young.jwt)

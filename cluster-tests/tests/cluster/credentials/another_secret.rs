@@ -13,11 +13,11 @@
 //! 5. Node 3 starts with the new secret alone, and does not know of the rewrap yet. It is admitted,
 //!    catches up, and opens the keys.
 
-use cluster_tests::chance::Chance;
 use cluster_tests::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
+use cluster_tests::rng::Rng;
 use serde_json::{Value, json};
 
 const OLD: &str = FIRST_SECRET;
@@ -27,11 +27,11 @@ const REWRAP: &str = "/admin/v1/secrets/rewrap";
 
 #[test]
 fn secret_changes_without_a_refused_request() {
-    let chance = Chance::of_this_run("another_secret");
+    let rng = Rng::of_this_run("another_secret");
     let cluster = TestCluster::formed_as(ClusterPlan::new("another_secret", 3).redis(&[]));
     let client = cluster.client("story");
-    let session = client.start_surely(1, "held-throughout");
-    load::with_clients(&cluster, &chance, 2, &[1, 2, 3], || {
+    let session = client.start_with_retry(1, "held-throughout");
+    load::with_clients(&cluster, &rng, 2, &[1, 2, 3], || {
         restart(&cluster, 1, &[NEW, OLD]);
         restart(&cluster, 2, &[OLD, NEW]);
         refreshed(&cluster, &client, &session);
@@ -116,7 +116,7 @@ fn secret_changes_without_a_refused_request() {
             );
         }
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Restarts a node with these secrets, and waits until all nodes are fresh.
@@ -160,7 +160,7 @@ fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
 fn wrong_secret_is_refused_with_its_reason() {
     let cluster = TestCluster::formed("another_secret-wrong", 3);
     let client = cluster.client("story");
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     for node in 1..=3 {
         restart(&cluster, node, &[OLD, NEW]);
     }
@@ -210,7 +210,7 @@ fn wrong_secret_is_refused_with_its_reason() {
         restart(&cluster, 3, &[OLD, NEW]);
         accepted(&client, 3, &session);
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// The detail of a condition of `/readyz?verbose` that does not hold.

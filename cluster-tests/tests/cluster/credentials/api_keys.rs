@@ -105,18 +105,18 @@ fn every_node_knows_the_same_api_keys() {
     cluster.start_all();
     cluster.all_fresh();
     let root = cluster.client("story");
-    let story = ApiKeyCluster { cluster, root };
-    let (first, second, third) = rotated_under_a_leader_kill(&story);
-    let streaming = revoked_with_streams(&story);
-    let missed = revoked_behind_the_back_of_a_node(&story);
+    let scenario = ApiKeyCluster { cluster, root };
+    let (first, second, third) = rotated_under_a_leader_kill(&scenario);
+    let streaming = revoked_with_streams(&scenario);
+    let missed = revoked_behind_the_back_of_a_node(&scenario);
 
-    (1..=3).for_each(|node| story.cluster.kill(node));
-    story.cluster.start_all();
-    let leader = story.cluster.all_fresh();
-    crate::snapshot_and_purge(&story.cluster, &[1, 2, 3]);
-    story.cluster.start(4);
-    cluster_tests::facts::add_member(&story.cluster, leader, 4);
-    story.cluster.fresh(&[1, 2, 3, 4]);
+    (1..=3).for_each(|node| scenario.cluster.kill(node));
+    scenario.cluster.start_all();
+    let leader = scenario.cluster.all_fresh();
+    crate::snapshot_and_purge(&scenario.cluster, &[1, 2, 3]);
+    scenario.cluster.start(4);
+    cluster_tests::facts::add_member(&scenario.cluster, leader, 4);
+    scenario.cluster.fresh(&[1, 2, 3, 4]);
     for (key, status) in [
         (&first, 401),
         (&second, 401),
@@ -124,73 +124,76 @@ fn every_node_knows_the_same_api_keys() {
         (&streaming, 401),
         (&missed, 401),
     ] {
-        story.all_say(&[1, 2, 3, 4], key, status);
+        scenario.all_say(&[1, 2, 3, 4], key, status);
     }
-    facts::happy_end(&story.cluster);
+    facts::check_final_state(&scenario.cluster);
 }
 
 fn rotated_under_a_leader_kill(
-    story: &ApiKeyCluster,
+    scenario: &ApiKeyCluster,
 ) -> (IssuedApiKey, IssuedApiKey, IssuedApiKey) {
-    let first = story.make(story.cluster.a_follower(), "app");
-    story.all_say(&[1, 2, 3], &first, 200);
-    let second = story.rotate(story.cluster.a_follower(), &first, 3_600);
-    story.all_say(&[1, 2, 3], &first, 200);
-    story.all_say(&[1, 2, 3], &second, 200);
+    let first = scenario.make(scenario.cluster.a_follower(), "app");
+    scenario.all_say(&[1, 2, 3], &first, 200);
+    let second = scenario.rotate(scenario.cluster.a_follower(), &first, 3_600);
+    scenario.all_say(&[1, 2, 3], &first, 200);
+    scenario.all_say(&[1, 2, 3], &second, 200);
 
-    let killed = story.cluster.wait_leader();
-    story.cluster.kill(killed);
+    let killed = scenario.cluster.wait_leader();
+    scenario.cluster.kill(killed);
     let rest: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
-    story.cluster.fresh(&rest);
-    story.all_say(&rest, &first, 200);
-    story.all_say(&rest, &second, 200);
-    let third = story.rotate(rest[0], &second, 0);
-    story.cluster.start(killed);
-    story.cluster.all_fresh();
+    scenario.cluster.fresh(&rest);
+    scenario.all_say(&rest, &first, 200);
+    scenario.all_say(&rest, &second, 200);
+    let third = scenario.rotate(rest[0], &second, 0);
+    scenario.cluster.start(killed);
+    scenario.cluster.all_fresh();
     for (key, status) in [(&first, 401), (&second, 401), (&third, 200)] {
-        story.all_say(&[1, 2, 3], key, status);
+        scenario.all_say(&[1, 2, 3], key, status);
     }
     (first, second, third)
 }
 
-fn revoked_with_streams(story: &ApiKeyCluster) -> IssuedApiKey {
-    let key = story.make(1, "streams");
-    story.all_say(&[1, 2, 3], &key, 200);
+fn revoked_with_streams(scenario: &ApiKeyCluster) -> IssuedApiKey {
+    let key = scenario.make(1, "streams");
+    scenario.all_say(&[1, 2, 3], &key, 200);
     let streams: Vec<_> = (1..=3)
-        .map(|node| story.cluster.follow_with_key(node, &key.secret))
+        .map(|node| scenario.cluster.follow_with_key(node, &key.secret))
         .collect();
     for stream in &streams {
-        stream.wait("a heartbeat", |told| {
-            told.iter().any(|it| it.event == "heartbeat").then_some(())
+        stream.wait("a heartbeat", |received| {
+            received
+                .iter()
+                .any(|it| it.event == "heartbeat")
+                .then_some(())
         });
     }
-    story.revoke(2, &key);
+    scenario.revoke(2, &key);
     wait_until("all streams have ended", || {
-        match [1, 2, 3].map(|node| story.cluster.metric(node, "curfew_feed_subscribers")) {
+        match [1, 2, 3].map(|node| scenario.cluster.metric(node, "curfew_feed_subscribers")) {
             [0.0, 0.0, 0.0] => Ok(()),
             open => Err(format!("{open:?} are open")),
         }
     });
-    story.all_say(&[1, 2, 3], &key, 401);
+    scenario.all_say(&[1, 2, 3], &key, 401);
     key
 }
 
-fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
-    let lonely = story.cluster.a_follower();
+fn revoked_behind_the_back_of_a_node(scenario: &ApiKeyCluster) -> IssuedApiKey {
+    let lonely = scenario.cluster.a_follower();
     let other = (1..=3).find(|node| *node != lonely).expect("another node");
-    let key = story.make(other, "missed");
-    story.all_say(&[1, 2, 3], &key, 200);
-    let holder = story
+    let key = scenario.make(other, "missed");
+    scenario.all_say(&[1, 2, 3], &key, 200);
+    let holder = scenario
         .cluster
         .client("holder")
         .with_key(&key.secret)
         .without_retries();
-    let session = holder.start_surely(lonely, "ada");
+    let session = holder.start_with_retry(lonely, "ada");
 
-    story.cluster.cut_off(lonely);
+    scenario.cluster.cut_off(lonely);
     wait_until("the key is revoked", || {
         let path = format!("/admin/v1/api-keys/{}", key.id);
-        story
+        scenario
             .root
             .admin(other, "DELETE", &path, None)
             .ok()
@@ -208,9 +211,9 @@ fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
         matches!(&asked, WriteOutcome::Refused(code) if code == "no_leader"),
         "a node that may have missed the end of a key wrote: {asked:?}"
     );
-    story.cluster.heal();
-    story.cluster.all_fresh();
-    story.all_say(&[1, 2, 3], &key, 401);
+    scenario.cluster.heal();
+    scenario.cluster.all_fresh();
+    scenario.all_say(&[1, 2, 3], &key, 401);
     key
 }
 
@@ -221,19 +224,19 @@ const TRIES: u64 = 60;
 fn changes_of_api_keys_count_everywhere_at_once() {
     let cluster = TestCluster::formed("api_keys-at-once", 3);
     let root = cluster.client("story");
-    let story = ApiKeyCluster { cluster, root };
+    let scenario = ApiKeyCluster { cluster, root };
     let path = "/v1/users/ada/sessions";
     for at in 0..TRIES {
         let (made_by, asked) = (1 + at % 3, 1 + (at + 1) % 3);
-        let key = story.make(made_by, &format!("at once {at}"));
-        let holder = story.cluster.client("holder").with_key(&key.secret);
+        let key = scenario.make(made_by, &format!("at once {at}"));
+        let holder = scenario.cluster.client("holder").with_key(&key.secret);
         let new = holder.ask(asked, "GET", path, None).expect("an answer");
         assert_eq!(
             new.status, 200,
             "made at node {made_by}, unknown to node {asked}: {new:?}"
         );
 
-        let revoked = story
+        let revoked = scenario
             .root
             .admin(
                 made_by,
@@ -253,15 +256,15 @@ fn changes_of_api_keys_count_everywhere_at_once() {
             "revoked at node {made_by}, good at node {asked}: {ended:?}"
         );
     }
-    who_cannot_know_says_so(&story);
-    facts::happy_end(&story.cluster);
+    who_cannot_know_says_so(&scenario);
+    facts::check_final_state(&scenario.cluster);
 }
 
-fn who_cannot_know_says_so(story: &ApiKeyCluster) {
-    let key = story.make(1, "of the others");
-    (1..=3).for_each(|node| story.cluster.kill(node));
-    story.cluster.start(1);
-    let unknown = story
+fn who_cannot_know_says_so(scenario: &ApiKeyCluster) {
+    let key = scenario.make(1, "of the others");
+    (1..=3).for_each(|node| scenario.cluster.kill(node));
+    scenario.cluster.start(1);
+    let unknown = scenario
         .cluster
         .client("holder")
         .with_key("cfk_a-key-that-no-node-has-ever-heard-of-so-far");
@@ -277,7 +280,7 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
         (503, "node_stale"),
         "{answer:?}"
     );
-    let keyed = story
+    let keyed = scenario
         .root
         .clone()
         .without_retries()
@@ -296,10 +299,10 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
                 .contains("an earlier attempt with the same Idempotency-Key may have been applied"),
         "{keyed:?}"
     );
-    story.cluster.start(2);
-    story.cluster.start(3);
-    story.cluster.all_fresh();
-    story.all_say(&[1, 2, 3], &key, 200);
+    scenario.cluster.start(2);
+    scenario.cluster.start(3);
+    scenario.cluster.all_fresh();
+    scenario.all_say(&[1, 2, 3], &key, 200);
     assert_eq!(
         unknown
             .ask(1, "GET", "/v1/users/ada/sessions", None)

@@ -27,7 +27,7 @@ const EARLIER: u64 = 20;
 fn rewrap_is_complete_or_says_why_not() {
     // The imports keep the processors as busy as a browser does.
     let plan = ClusterPlan::new("rewrap_of_stored_sessions", 3)
-        .settings(cluster_tests::cluster::PATIENT_SETTINGS);
+        .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS);
     let cluster = TestCluster::planned(plan.redis(&["user_id"]));
     cluster.speaks(3, EARLIER);
     cluster.start_all();

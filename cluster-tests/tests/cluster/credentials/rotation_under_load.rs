@@ -36,13 +36,13 @@ fn rotation_refuses_nobody() {
     cluster.start_all();
     cluster.all_fresh();
     let beginning = fetch(&cluster, 1);
-    let signer = kid_of(&cluster.client("story").start_surely(1, "ada").jwt);
+    let signer = kid_of(&cluster.client("story").start_with_retry(1, "ada").jwt);
     let follower = cluster.follow(2, None, "");
     let (over, seen) = (
         AtomicBool::new(false),
         Mutex::new(BTreeMap::<String, u64>::new()),
     );
-    let told = std::thread::scope(|scope| {
+    let received = std::thread::scope(|scope| {
         let end = SetOnDrop(&over);
         let clients: Vec<_> = (0..3)
             .map(|number| {
@@ -86,10 +86,10 @@ fn rotation_refuses_nobody() {
         clients
             .into_iter()
             .for_each(|it| it.join().expect("no healthy JWT was refused"));
-        follower.told()
+        follower.received()
     });
     assert!(
-        told.iter().any(|it| it.event == "keys"),
+        received.iter().any(|it| it.event == "keys"),
         "the feed told of the change"
     );
     let keys = keys_of(&cluster, 1);
@@ -103,7 +103,7 @@ fn rotation_refuses_nobody() {
         "the keys took turns once: {keys:?}"
     );
     assert_eq!(lock(&seen).len(), 2, "JWTs of two signers were seen");
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn enough(count: u64, wanted: u64) -> Result<(), String> {
@@ -164,7 +164,7 @@ impl Following {
     fn keep_up(&mut self, witness: &JwtChecks<'_>) {
         let tellings = witness
             .follower
-            .told()
+            .received()
             .iter()
             .filter(|it| it.event == "keys")
             .count();
@@ -197,11 +197,11 @@ fn go_on(
         }
         let node = 1 + (turn + number) % 3;
         if let WriteOutcome::Done(session) = client.start(node, &format!("user-{number}")) {
-            judge(client, witness, &mut following, &session);
+            evaluate(client, witness, &mut following, &session);
             *lock(seen).entry(kid_of(&session.jwt)).or_default() += 1;
             // An older JWT must be as good as the newest.
             if let Some(before) = last.replace(session) {
-                judge(client, witness, &mut following, &before);
+                evaluate(client, witness, &mut following, &before);
             }
         }
         std::thread::park_timeout(Duration::from_millis(300));
@@ -210,7 +210,7 @@ fn go_on(
 
 /// Fails if a node or a verifier refuses this healthy JWT. A 503 or a missing response is no
 /// refusal.
-fn judge(
+fn evaluate(
     client: &RecordingClient,
     witness: &JwtChecks<'_>,
     following: &mut Following,

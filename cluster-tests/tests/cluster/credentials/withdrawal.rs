@@ -25,7 +25,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let cluster = TestCluster::formed("withdrawal", 3);
     let client = cluster.client("story");
     let old: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "ada"))
+        .map(|node| client.start_with_retry(node, "ada"))
         .collect();
     let rotated = client
         .admin(
@@ -38,7 +38,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     (1..=3)
         .for_each(|node| cluster.applied(node, rotated.index().expect("a write has a position")));
     let withdrawn: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "eve"))
+        .map(|node| client.start_with_retry(node, "eve"))
         .collect();
     let (first, second) = (kid_of(&old[0].jwt), kid_of(&withdrawn[0].jwt));
     assert!(first != second && withdrawn.iter().all(|it| kid_of(&it.jwt) == second));
@@ -47,8 +47,8 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
     let (asked, lonely) = (followers[0], followers[1]);
     let subscriber = cluster.follow(asked, None, "");
-    subscriber.wait("hello", |told| {
-        told.iter().any(|it| it.event == "hello").then_some(())
+    subscriber.wait("hello", |received| {
+        received.iter().any(|it| it.event == "hello").then_some(())
     });
     cluster.cut_off(lonely);
     cluster.fresh(&[leader, asked]);
@@ -59,11 +59,11 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let index = done.index().expect("a write has a position");
     subscriber.wait(
         "that the keys changed, and the revocation of the key",
-        |told| {
-            let at = told
+        |received| {
+            let at = received
                 .iter()
                 .position(|it| it.event == "revocation" && it.index() == Some(index))?;
-            let body = told[at].json();
+            let body = received[at].json();
             assert_eq!(
                 (
                     &body["revocations"][0]["scope"],
@@ -72,7 +72,10 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
                 (&json!("key"), &json!(second))
             );
             assert_eq!(body["revocations"][0]["reason"], "leaked");
-            told[..at].iter().any(|it| it.event == "keys").then_some(())
+            received[..at]
+                .iter()
+                .any(|it| it.event == "keys")
+                .then_some(())
         },
     );
 
@@ -134,7 +137,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
         WriteOutcome::Done(again) => assert_eq!(again.body["generation"], before),
         other => panic!("a second withdrawal: {other:?}"),
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn generation(client: &RecordingClient, node: u64) -> Value {

@@ -7,10 +7,10 @@
 //! 3. When the clients have stopped, a backup of each node has the same state digest as that node.
 
 use cluster_tests::binary;
-use cluster_tests::chance::Chance;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
+use cluster_tests::rng::Rng;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -72,7 +72,7 @@ fn check(cluster: &TestCluster, file: &Path) -> Value {
 
 #[test]
 fn backup_has_the_state_of_one_moment() {
-    let chance = Chance::of_this_run("backup_under_load");
+    let rng = Rng::of_this_run("backup_under_load");
     let cluster = TestCluster::formed_as(ClusterPlan::new("backup_under_load", 3).redis(&[]));
     let saved: Mutex<Vec<PathBuf>> = Mutex::default();
     let back_up = |number: u64, over: &AtomicBool| {
@@ -92,7 +92,7 @@ fn backup_has_the_state_of_one_moment() {
             }
         }
     };
-    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
         load::beside(3, back_up, || {
             for _ in 0..2 {
                 let leader = cluster.wait_leader();
@@ -103,7 +103,7 @@ fn backup_has_the_state_of_one_moment() {
             }
         });
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 
     let saved = saved.into_inner().expect("no thread panicked");
     assert!(saved.len() > 3, "only the last backups succeeded");

@@ -24,7 +24,7 @@ fn damaged_or_foreign_directory_stops_the_node() {
     cluster.start(1);
     cluster.all_fresh();
     let client = cluster.client("story");
-    let sessions: Vec<_> = (0..20).map(|_| client.start_surely(1, "ada")).collect();
+    let sessions: Vec<_> = (0..20).map(|_| client.start_with_retry(1, "ada")).collect();
     refuses(
         cluster.config_file(2),
         cluster.data_dir(1),
@@ -66,7 +66,7 @@ fn damaged_or_foreign_directory_stops_the_node() {
             .iter()
             .all(|it| client.authenticate(1, it, ReadLevel::Strict).is_active())
     );
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 type InflictDamage = fn(&Path);

@@ -25,7 +25,7 @@ const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
 fn no_copied_disk_revives_a_session() {
     let cluster = TestCluster::formed("disk_copies", 3);
     let client = cluster.client("story");
-    let ann = client.start_surely(1, "ann");
+    let ann = client.start_with_retry(1, "ann");
 
     stop(&cluster, &[1, 2, 3]);
     [1, 2, 3]
@@ -34,7 +34,7 @@ fn no_copied_disk_revives_a_session() {
     cluster.start_all();
     cluster.all_fresh();
     [1, 2, 3].iter().for_each(|node| is_known(&cluster, *node));
-    let bob = client.start_surely(2, "bob");
+    let bob = client.start_with_retry(2, "bob");
     cluster.kill(1);
     copy(&cluster, 1, "present");
     put_back(&cluster, 1, "old");
@@ -57,9 +57,9 @@ fn no_copied_disk_revives_a_session() {
         cluster.start(node);
         cluster.all_fresh();
         is_known(&cluster, node);
-        client.start_surely(node, "cid");
+        client.start_with_retry(node, "cid");
     }
-    let lost = client.start_surely(1, "dan");
+    let lost = client.start_with_retry(1, "dan");
     stop(&cluster, &[1, 2, 3]);
     for node in [1, 2] {
         put_back(&cluster, node, "night");
@@ -95,7 +95,7 @@ fn no_copied_disk_revives_a_session() {
         cluster.start(node);
     }
     cluster.fresh(&[1, 2]);
-    client.revoke_surely(1, &ann);
+    client.revoke_with_retry(1, &ann);
     cluster.start(3);
     is_refused(
         &cluster,

@@ -20,7 +20,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
-use cluster_tests::cluster::{ClusterPlan, PATIENT_SETTINGS, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, LONG_TIMEOUT_SETTINGS, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use serde_json::json;
 use std::io::Write as _;
@@ -42,13 +42,13 @@ fn page_line(start: &str) -> &'static str {
 }
 
 /// A cluster whose program has a bug.
-struct Story {
+struct Scenario {
     cluster: TestCluster,
     /// The variable of the fault, and the kind of command.
     fault: (&'static str, &'static str),
 }
 
-impl Story {
+impl Scenario {
     fn new(plan: ClusterPlan, nodes: u64, fault: (&'static str, &'static str)) -> Self {
         let cluster = TestCluster::planned(plan);
         (1..=nodes).for_each(|node| cluster.sets(node, fault.0, fault.1));
@@ -142,16 +142,16 @@ impl Story {
 #[test]
 fn cluster_goes_on_without_a_failing_task() {
     let plan = ClusterPlan::new("failed_task", 3).spares(2);
-    let story = Story::new(plan, 5, (PANIC, "Expire"));
-    let (node, cluster) = (story.form(), &story.cluster);
+    let scenario = Scenario::new(plan, 5, (PANIC, "Expire"));
+    let (node, cluster) = (scenario.form(), &scenario.cluster);
     let client = cluster.client("story");
-    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_surely(node, user));
-    let acknowledged = client.revoke_surely(node, &revoked).index;
+    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
+    let acknowledged = client.revoke_with_retry(node, &revoked).index;
     let expiring = client.start_with(node, "eve", json!({"ttl_seconds": 1}));
     let expiring = expiring.done("a short session");
 
     // The leader commits the entry, so it is the first to end. The others may not learn of the commit.
-    let (line, index) = story.last_line(node, 1);
+    let (line, index) = scenario.last_line(node, 1);
     let expected = page_line("curfew: log entry").replace(PAGE_INDEX, &index.to_string());
     assert_eq!(line, expected);
     wait_for("a majority has ended", || {
@@ -159,19 +159,19 @@ fn cluster_goes_on_without_a_failing_task() {
     });
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.start(node);
-    assert_eq!(story.last_line(node, 2), (expected, index));
+    assert_eq!(scenario.last_line(node, 2), (expected, index));
 
-    story.must_refuse(node, index + 1_000, "yes\n", "has no entry");
-    let (done, said) = story.recover(node, acknowledged, "yes\n", &[]);
+    scenario.must_refuse(node, index + 1_000, "yes\n", "has no entry");
+    let (done, said) = scenario.recover(node, acknowledged, "yes\n", &[]);
     let causes = ["has applied entry", "this release can apply entry"];
     assert!(!done && causes.iter().any(|it| said.contains(it)), "{said}");
-    story.must_refuse(node, index, "no\n", "NO member has applied");
-    story.must_refuse(node, index, "", "--yes");
+    scenario.must_refuse(node, index, "no\n", "NO member has applied");
+    scenario.must_refuse(node, index, "", "--yes");
     let running = TcpListener::bind(cluster.peer(node % 3 + 1)).expect("that member has ended");
-    let (done, said) = story.recover(node, index, "", &["--yes"]);
+    let (done, said) = scenario.recover(node, index, "", &["--yes"]);
     assert!(!done && said.contains("stop the other members"), "{said}");
     drop(running);
-    let (done, said) = story.recover(node, index, "yes\n", &[]);
+    let (done, said) = scenario.recover(node, index, "yes\n", &[]);
     assert!(done && said.contains("dropped revocations: 0"), "{said}");
     assert!(
         said.contains("add \"expire\" to node.disabled_tasks"),
@@ -192,12 +192,12 @@ fn cluster_goes_on_without_a_failing_task() {
     }
     cluster.fresh(&[node, 4, 5]);
     for node in [node, 4, 5] {
-        assert_eq!(story.accepts(node, &kept), [true; 2]);
-        assert_eq!(story.accepts(node, &revoked), [false; 2]);
-        assert_eq!(story.accepts(node, &expiring), [false; 2]);
+        assert_eq!(scenario.accepts(node, &kept), [true; 2]);
+        assert_eq!(scenario.accepts(node, &revoked), [false; 2]);
+        assert_eq!(scenario.accepts(node, &expiring), [false; 2]);
     }
     // The leader writes these endings after those of the expired sessions, in the same round.
-    client.start_surely(4, "joe");
+    client.start_with_retry(4, "joe");
     let ended = client.revoke_user(4, "joe", None).done("a revocation");
     cluster.applied(node, ended.index);
     wait_for("the leader has done a round of its tasks", || {
@@ -221,14 +221,14 @@ fn cluster_goes_on_without_a_failing_task() {
 
 #[test]
 fn g5_entries_before_the_failing_one_stay() {
-    let plan = ClusterPlan::new("failed_request", 3).settings(PATIENT_SETTINGS);
-    let story = Story::new(plan, 3, (PANIC, "RevokeApiKey"));
-    let cluster = &story.cluster;
-    story.write_only_on_request();
-    let leader = story.form();
+    let plan = ClusterPlan::new("failed_request", 3).settings(LONG_TIMEOUT_SETTINGS);
+    let scenario = Scenario::new(plan, 3, (PANIC, "RevokeApiKey"));
+    let cluster = &scenario.cluster;
+    scenario.write_only_on_request();
+    let leader = scenario.form();
     let client = cluster.client("story");
-    let [before, after] = ["ada", "ann"].map(|user| client.start_surely(leader, user));
-    let (key_id, secret) = story.create_key(leader);
+    let [before, after] = ["ada", "ann"].map(|user| client.start_with_retry(leader, user));
+    let (key_id, secret) = scenario.create_key(leader);
     let path = format!("/admin/v1/api-keys/{key_id}");
 
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
@@ -253,19 +253,19 @@ fn g5_entries_before_the_failing_one_stay() {
             assert!(!write.join().expect("it ends"), "it is acknowledged");
         }
     });
-    let (line, index) = story.last_line(leader, 1);
+    let (line, index) = scenario.last_line(leader, 1);
     assert!(
         line.contains("(RevokeApiKey)") && !line.contains("disabled_tasks"),
         "{line}"
     );
     followers.iter().for_each(|node| cluster.kill(*node));
 
-    let (done, said) = story.recover(leader, index + 1, "yes\n", &["--accept-resurrection"]);
+    let (done, said) = scenario.recover(leader, index + 1, "yes\n", &["--accept-resurrection"]);
     assert!(
         !done && said.contains(&format!("log entry {index} ")),
         "{said}"
     );
-    let (done, said) = story.recover(leader, index, "", &["--yes"]);
+    let (done, said) = scenario.recover(leader, index, "", &["--yes"]);
     let listed = format!(
         "dropped revocations: 2\n  entry {index}: revocation of the API key {key_id} (billing)\n  entry {}: revocation of all sessions of user ann\n",
         index + 1
@@ -279,12 +279,12 @@ fn g5_entries_before_the_failing_one_stay() {
     assert!(said.contains("`curfew cluster admit ID`"), "{said}");
     cluster.start(leader);
     cluster.fresh(&[leader]);
-    assert_eq!(story.accepts(leader, &before), [false; 2]);
-    assert_eq!(story.accepts(leader, &after), [true; 2]);
+    assert_eq!(scenario.accepts(leader, &before), [false; 2]);
+    assert_eq!(scenario.accepts(leader, &after), [true; 2]);
     client
         .revoke_user(leader, "ann", None)
         .done("the repeated revocation");
-    assert_eq!(story.accepts(leader, &after), [false; 2]);
+    assert_eq!(scenario.accepts(leader, &after), [false; 2]);
 
     for old in &followers {
         cluster.sets(*old, PANIC, "");
@@ -323,37 +323,37 @@ fn g5_entries_before_the_failing_one_stay() {
 fn single_node_gets_past_an_undecodable_entry() {
     let fault = ("CURFEW_FAULT_UNDECODABLE", "RevokeApiKey");
     let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
-    let story = Story::new(plan, 1, fault);
-    let (node, cluster) = (story.form(), &story.cluster);
+    let scenario = Scenario::new(plan, 1, fault);
+    let (node, cluster) = (scenario.form(), &scenario.cluster);
     let client = cluster.client("story");
-    let session = client.start_surely(node, "ada");
+    let session = client.start_with_retry(node, "ada");
     crate::snapshot_and_purge(cluster, &[node]);
-    let path = format!("/admin/v1/api-keys/{}", story.create_key(node).0);
+    let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
     assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
 
-    let (line, index) = story.last_line(node, 1);
+    let (line, index) = scenario.last_line(node, 1);
     assert!(line.contains("Start the release that wrote it"), "{line}");
     cluster.start(node);
-    assert_eq!(story.last_line(node, 2), (line, index));
+    assert_eq!(scenario.last_line(node, 2), (line, index));
 
-    story.must_refuse(node, session.index, "yes\n", "has applied entry");
-    let (done, said) = story.recover(node, index, "yes\n", &[]);
+    scenario.must_refuse(node, session.index, "yes\n", "has applied entry");
+    let (done, said) = scenario.recover(node, index, "yes\n", &[]);
     assert!(
         done && said.contains(&format!("entry {index}: unknown")),
         "{said}"
     );
     cluster.start(node);
     cluster.fresh(&[node]);
-    assert_eq!(story.accepts(node, &session), [true; 2]);
+    assert_eq!(scenario.accepts(node, &session), [true; 2]);
 }
 
 #[test]
 fn g5_uncommitted_log_is_refused() {
-    let plan = ClusterPlan::new("uncommitted_entry", 3).settings(PATIENT_SETTINGS);
-    let story = Story::new(plan, 3, (PANIC, "Start"));
-    let cluster = &story.cluster;
-    story.write_only_on_request();
-    let leader = story.form();
+    let plan = ClusterPlan::new("uncommitted_entry", 3).settings(LONG_TIMEOUT_SETTINGS);
+    let scenario = Scenario::new(plan, 3, (PANIC, "Start"));
+    let cluster = &scenario.cluster;
+    scenario.write_only_on_request();
+    let leader = scenario.form();
     let log_end = || cluster.metric(leader, "curfew_raft_last_log_index") as u64;
     let index = log_end() + 1;
     (1..=3)
@@ -366,8 +366,8 @@ fn g5_uncommitted_log_is_refused() {
         });
         cluster.terminate(leader);
     });
-    story.must_refuse(leader, index, "yes\n", "is committed");
-    let (done, said) = story.recover(leader, index, "yes\n", &["--accept-resurrection"]);
+    scenario.must_refuse(leader, index, "yes\n", "is committed");
+    let (done, said) = scenario.recover(leader, index, "yes\n", &["--accept-resurrection"]);
     assert!(
         done && said.contains("may also be missing earlier revocations"),
         "{said}"
@@ -377,32 +377,32 @@ fn g5_uncommitted_log_is_refused() {
 #[test]
 fn killed_recovery_loses_nothing() {
     let plan = ClusterPlan::new("killed_recovery", 1);
-    let story = Story::new(plan, 1, (PANIC, "RevokeApiKey"));
-    let (node, cluster) = (story.form(), &story.cluster);
+    let scenario = Scenario::new(plan, 1, (PANIC, "RevokeApiKey"));
+    let (node, cluster) = (scenario.form(), &scenario.cluster);
     let client = cluster.client("story");
-    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_surely(node, user));
-    client.revoke_surely(node, &revoked);
-    let path = format!("/admin/v1/api-keys/{}", story.create_key(node).0);
+    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
+    client.revoke_with_retry(node, &revoked);
+    let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
     assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
-    let (_, index) = story.last_line(node, 1);
+    let (_, index) = scenario.last_line(node, 1);
 
     // These appear one after the other while the old store moves aside. A kill that comes too late
     // finds the new cluster, so the next command is refused.
     let aside = cluster.data_dir(node).join("before-recovery");
     for step in [aside.clone(), aside.join("FORMAT")] {
-        let mut child = story.start_recovery(node, index, "", &["--yes"]);
+        let mut child = scenario.start_recovery(node, index, "", &["--yes"]);
         while !step.exists() && child.try_wait().expect("it is our child").is_none() {
             std::thread::yield_now();
         }
         child.kill().expect("it is our child");
         child.wait().expect("it is our child");
     }
-    let (done, said) = story.recover(node, index, "", &["--yes"]);
+    let (done, said) = scenario.recover(node, index, "", &["--yes"]);
     assert!(done || said.contains("has applied entry"), "{said}");
     cluster.start(node);
     cluster.fresh(&[node]);
-    assert_eq!(story.accepts(node, &kept), [true; 2]);
-    assert_eq!(story.accepts(node, &revoked), [false; 2]);
+    assert_eq!(scenario.accepts(node, &kept), [true; 2]);
+    assert_eq!(scenario.accepts(node, &revoked), [false; 2]);
 }
 
 #[test]
@@ -427,7 +427,7 @@ fn disabled_tasks_write_nothing() {
     let client = cluster.client("story");
     let idle = client.start_with(1, "ada", json!({"idle_timeout_seconds": 2}));
     let idle = idle.done("a login");
-    client.start_surely(1, "bob");
+    client.start_with_retry(1, "bob");
     let index = client.revoke_user(1, "bob", None).done("a logout").index;
     wait_for("the used session reaches its time-out", || {
         let outcome = client.authenticate(1, &idle, ReadLevel::Local);

@@ -30,9 +30,9 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     cluster.run_command(&["applications", "fields", "shop", "--plain", "p:*"]);
     let run = |command: &str| {
         let words: Vec<_> = command.split(' ').collect();
-        RedisClient::log_in(cluster.redis(1), &key).ask_surely(&words)
+        RedisClient::log_in(cluster.redis(1), &key).ask_until_applied(&words)
     };
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     for command in [
         "SET sess:a 1",
         "SET sess:b 1",

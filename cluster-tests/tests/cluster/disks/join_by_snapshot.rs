@@ -26,10 +26,10 @@ fn join_from_nothing_by_snapshot() {
     let leader = cluster.all_fresh();
     let client = cluster.client("story");
     let sessions: Vec<StartedSession> = (0..30)
-        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .map(|at| client.start_with_retry(1 + at % 3, "ada"))
         .collect();
     for session in sessions.iter().step_by(2) {
-        client.revoke_surely(leader, session);
+        client.revoke_with_retry(leader, session);
     }
     let snapshot = crate::snapshot_and_purge(&cluster, &[1, 2, 3]);
 
@@ -69,9 +69,9 @@ fn join_from_nothing_by_snapshot() {
             "session {at}: {seen:?}"
         );
     }
-    let late = client.start_surely(4, "ada");
-    client.revoke_surely(4, &late);
-    facts::happy_end(&cluster);
+    let late = client.start_with_retry(4, "ada");
+    client.revoke_with_retry(4, &late);
+    facts::check_final_state(&cluster);
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn survivor_goes_on_alone() {
     cluster.all_fresh();
     let client = cluster.client("story");
     let mut sessions: Vec<StartedSession> = (0..9)
-        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .map(|at| client.start_with_retry(1 + at % 3, "ada"))
         .collect();
     let survivor = cluster.a_follower();
     let lost: Vec<u64> = (1..=3).filter(|node| *node != survivor).collect();
@@ -115,7 +115,7 @@ fn survivor_goes_on_alone() {
     );
     cluster.start(survivor);
     cluster.all_fresh();
-    sessions.push(client.start_surely(survivor, "eve"));
+    sessions.push(client.start_with_retry(survivor, "eve"));
     // A killed follower may not have written the entry yet, which a majority already has.
     cluster.terminate(survivor);
     asking
@@ -130,7 +130,7 @@ fn survivor_goes_on_alone() {
         "{said}"
     );
 
-    client.revoke_surely(cluster.fresh(&lost), &sessions[0]);
+    client.revoke_with_retry(cluster.fresh(&lost), &sessions[0]);
     for node in &lost {
         cluster.kill(*node);
         cluster.wipe(*node);
@@ -191,7 +191,7 @@ fn survivor_goes_on_alone() {
             "its JWT is accepted"
         );
     }
-    let young = client.start_surely(survivor, "ada");
+    let young = client.start_with_retry(survivor, "ada");
 
     for node in [4, 5] {
         cluster.start(node);

@@ -60,7 +60,7 @@ fn loss_of_one_writer_leaves_no_gap() {
         lacks.map_or(Ok(()), |id| Err(cluster.log(id)))
     });
     let client = cluster.client("story");
-    let sessions = ["ada", "bob", "cai", "dan"].map(|user| client.start_surely(leader, user));
+    let sessions = ["ada", "bob", "cai", "dan"].map(|user| client.start_with_retry(leader, user));
     cluster.run_command(&[
         "backup",
         "--out",
@@ -81,7 +81,7 @@ fn loss_of_one_writer_leaves_no_gap() {
     let killed = cluster.a_follower();
     let others = |id: u64| (1..=3).filter(|other| *other != id).collect::<Vec<_>>();
     cluster.kill(killed);
-    client.revoke_surely(others(killed)[0], &sessions[0]);
+    client.revoke_with_retry(others(killed)[0], &sessions[0]);
     wait_for(&others(killed), 3);
     cluster.start(killed);
 
@@ -89,7 +89,7 @@ fn loss_of_one_writer_leaves_no_gap() {
     wait_for(&[1, 2, 3], 3);
     cluster.cut_off(cut_off);
     let leader = cluster.fresh(&others(cut_off));
-    client.revoke_surely(leader, &sessions[1]);
+    client.revoke_with_retry(leader, &sessions[1]);
     wait_until("the node that is cut off lags", || {
         let lag = cluster.metric(cut_off, LAG);
         (lag > 7.0).then_some(()).ok_or(format!("{lag} s"))

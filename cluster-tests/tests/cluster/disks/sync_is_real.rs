@@ -23,7 +23,7 @@ fn each_acknowledged_write_was_synced_on_a_majority() {
     let client = cluster.client("story");
     for _ in 0..10 {
         let before = [1, 2, 3].map(|node| cluster.metric(node, SYNCS));
-        client.start_surely(1, "ada");
+        client.start_with_retry(1, "ada");
         let after = [1, 2, 3].map(|node| cluster.metric(node, SYNCS));
         let risen = before
             .iter()
@@ -32,7 +32,7 @@ fn each_acknowledged_write_was_synced_on_a_majority() {
             .count();
         assert!(risen >= 2, "syncs before {before:?}, after {after:?}");
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn an_acknowledgement_waits_for_the_disk() {
     }
     let cluster = TestCluster::formed("sync_is_real-b", 1);
     let client = cluster.client("story");
-    client.start_surely(1, "ada");
+    client.start_with_retry(1, "ada");
     let inject = format!(
         "--inject=fdatasync,fsync:delay_enter={}",
         SLOW_SYNC.as_micros()
@@ -87,7 +87,7 @@ fn an_acknowledgement_waits_for_the_disk() {
         .kill()
         .and_then(|()| strace.wait())
         .expect("the tracer ends");
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn is_traced(status: &Path) -> bool {

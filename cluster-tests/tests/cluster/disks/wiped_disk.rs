@@ -27,14 +27,14 @@ fn wiped_disk_cannot_take_part() {
     let probe = cluster
         .client("probe")
         .without_retries()
-        .patience(Duration::from_millis(800));
+        .time_limit(Duration::from_millis(800));
     let sessions: Vec<StartedSession> = (0..12)
-        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .map(|at| client.start_with_retry(1 + at % 3, "ada"))
         .collect();
     cluster.kill(3);
     cluster.fresh(&[1, 2]);
     for session in &sessions {
-        client.revoke_surely(1, session);
+        client.revoke_with_retry(1, session);
     }
 
     cluster.kill(2);
@@ -81,5 +81,5 @@ fn wiped_disk_cannot_take_part() {
     cluster.start(4);
     cluster_tests::facts::add_member(&cluster, leader, 4);
     cluster.fresh(&[1, 3, 4]);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

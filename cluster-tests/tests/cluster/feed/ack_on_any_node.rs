@@ -17,13 +17,14 @@ fn any_node_takes_an_acknowledgement() {
     let cluster = TestCluster::formed("ack_on_any_node", 3);
     let client = cluster.client("story");
     let verifier = cluster.follow(1, None, "ack=1&stale=fail_closed");
-    let hello = verifier.wait("hello", |told| {
-        told.iter()
+    let hello = verifier.wait("hello", |received| {
+        received
+            .iter()
             .find(|it| it.event == "hello")
             .map(|it| it.json())
     });
-    let session = client.start_surely(2, "ada");
-    let revoked = client.revoke_surely(3, &session);
+    let session = client.start_with_retry(2, "ada");
+    let revoked = client.revoke_with_retry(3, &session);
     verifier.wait_index(revoked.index);
 
     let ack = |node: u64, subscriber: &serde_json::Value, index: u64| {
@@ -53,5 +54,5 @@ fn any_node_takes_an_acknowledgement() {
             );
         }
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

@@ -65,11 +65,11 @@ fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
             revoked.len()
         );
     };
-    let told: Vec<_> = others
+    let received: Vec<_> = others
         .iter()
-        .map(cluster_tests::feed::FeedSubscriber::told)
+        .map(cluster_tests::feed::FeedSubscriber::received)
         .collect();
-    check::none_of(&check::feeds(&told, &revoked));
+    check::none_of(&check::feeds(&received, &revoked));
 
     let late = stalled.read_on(last);
     println!(
@@ -83,7 +83,7 @@ fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
     );
     check::none_of(&check::feeds(std::slice::from_ref(&late), &revoked));
     if late.iter().all(|it| it.event != "resync") {
-        let told = |events: &[cluster_tests::feed::ReceivedEvent]| -> Vec<_> {
+        let received = |events: &[cluster_tests::feed::ReceivedEvent]| -> Vec<_> {
             events
                 .iter()
                 .filter(|it| it.event == "revocation" && it.index() <= Some(last))
@@ -91,12 +91,12 @@ fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
                 .collect()
         };
         assert_eq!(
-            told(&late),
-            told(&others[0].told()),
+            received(&late),
+            received(&others[0].received()),
             "what the others were told, byte for byte"
         );
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn dropped(cluster: &TestCluster, node: u64) -> f64 {

@@ -65,23 +65,24 @@ fn many_revocations_arrive_exactly_once() {
     );
     assert!(revoked.len() as u64 >= wanted);
 
-    let last = cluster.client("story").start_surely(1, "last");
-    let last = cluster.client("story").revoke_surely(2, &last);
-    let told = subscribers.map(|subscriber| {
+    let last = cluster.client("story").start_with_retry(1, "last");
+    let last = cluster.client("story").revoke_with_retry(2, &last);
+    let received = subscribers.map(|subscriber| {
         subscriber.wait_index(last.index);
-        subscriber.told()
+        subscriber.received()
     });
     assert!(
-        told.iter()
+        received
+            .iter()
             .all(|it| it.last().is_some_and(|it| it.connection > LEADER_KILLS)),
         "every subscriber has resumed after each kill"
     );
     assert!(
-        told.iter().flatten().all(|it| it.event != "resync"),
+        received.iter().flatten().all(|it| it.event != "resync"),
         "the backlog reached back far enough"
     );
-    check::none_of(&check::feeds(&told, &revoked));
-    let sessions = told.each_ref().map(|it| sessions_once(it));
+    check::none_of(&check::feeds(&received, &revoked));
+    let sessions = received.each_ref().map(|it| sessions_once(it));
     assert!(sessions[0].len() as u64 > wanted);
     assert!(
         sessions.iter().all(|it| *it == sessions[0]),
@@ -101,7 +102,7 @@ fn many_revocations_arrive_exactly_once() {
         (0, sessions[0].len() as u64),
         "each told once: {status:?}"
     );
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn wait_for(so_far: &AtomicU64, wanted: u64) {
@@ -117,9 +118,9 @@ fn wait_for(so_far: &AtomicU64, wanted: u64) {
 
 /// The sessions whose ending the subscriber got. Fails when it got one twice.
 #[track_caller]
-fn sessions_once(told: &[ReceivedEvent]) -> BTreeSet<String> {
+fn sessions_once(received: &[ReceivedEvent]) -> BTreeSet<String> {
     let mut sessions = BTreeSet::new();
-    for event in told.iter().filter(|it| it.event == "revocation") {
+    for event in received.iter().filter(|it| it.event == "revocation") {
         for revocation in event.json()["revocations"]
             .as_array()
             .expect("a revocation has its list")

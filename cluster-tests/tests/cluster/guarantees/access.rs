@@ -142,7 +142,7 @@ pub(super) fn rights(cells: &Cells) {
             );
         }
         if way == Way::Redis {
-            let answer = open.ask_surely(&["DEL", &login.token]);
+            let answer = open.ask_until_applied(&["DEL", &login.token]);
             assert!(
                 matches!(&answer, RedisAnswer::Error(it) if it.starts_with("NOAUTH")),
                 "{answer:?}"
@@ -196,11 +196,14 @@ pub(super) fn limits(cells: &Cells) {
         match way {
             Way::Http => {
                 let body = json!({"user_id": new_user(), "ttl_seconds": too_long});
-                let answer = via.api("POST", "/v1/sessions").json(&body).ask_surely();
+                let answer = via
+                    .api("POST", "/v1/sessions")
+                    .json(&body)
+                    .ask_until_applied();
                 assert_eq!(answer.code(), "above_policy_cap");
                 return;
             }
-            Way::Redis => drop(via.redis().ask_surely(&[
+            Way::Redis => drop(via.redis().ask_until_applied(&[
                 "SET",
                 &key,
                 &value.to_string(),
@@ -219,7 +222,7 @@ pub(super) fn limits(cells: &Cells) {
             }
             Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Provider => return,
         }
-        let ttl = via.redis().ask_surely(&["TTL", &key]);
+        let ttl = via.redis().ask_until_applied(&["TTL", &key]);
         assert!(
             matches!(ttl, RedisAnswer::Number(1..=TTL_MAX_SECONDS)),
             "{ttl:?}"

@@ -27,7 +27,7 @@ pub(super) fn apart(cells: &Cells) {
         stage.cluster.follow_with_key(2, &stage.shop.key),
         stage.verifier(3),
     );
-    stream.wait("hello", |told| told.first().map(drop));
+    stream.wait("hello", |received| received.first().map(drop));
     let cases = cells.prepare(|_, origin| {
         let (via, user) = (stage.via(origin, 1), new_user());
         Namesakes {
@@ -169,7 +169,7 @@ fn reaches_nothing(forum: Via<'_>, of_shop: &Login) {
                 answers.push(Answer::settled(|| forum.command(words)));
             }
             assert_eq!(
-                forum.redis().ask_surely(&["KEYS", key]),
+                forum.redis().ask_until_applied(&["KEYS", key]),
                 RedisAnswer::List(Some(Vec::new()))
             );
         }

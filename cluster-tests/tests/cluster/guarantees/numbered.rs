@@ -127,7 +127,7 @@ pub(super) fn no_resurrection(cells: &Cells) {
     cells.check(&cases, |way, login| {
         let (late, value) = (stage.via(way, 2), login_value(&login.user, 1));
         let mut page = late.redis();
-        page.ask_surely(&["GET", &login.token]);
+        page.ask_until_applied(&["GET", &login.token]);
         stage.via(way, 3).end(login);
 
         late.put_data(login, &value).expect(409);
@@ -232,7 +232,7 @@ pub(super) fn signing_keys(cells: &Cells) {
 pub(super) fn feed(cells: &Cells) {
     let stage = Stage::new("g8", 3);
     let client = stage.cluster.client("g8");
-    let first = client.start_surely(1, "first");
+    let first = client.start_with_retry(1, "first");
     let subscribers = NODES.map(|node| stage.cluster.follow(node, Some(&first.position), ""));
     let mut cases = Vec::new();
     for node in NODES {
@@ -243,13 +243,13 @@ pub(super) fn feed(cells: &Cells) {
         }));
         subscribers.iter().for_each(|it| it.break_off());
     }
-    let last = client.revoke_surely(1, &first).index;
-    let told = subscribers.map(|subscriber| {
+    let last = client.revoke_with_retry(1, &first).index;
+    let received = subscribers.map(|subscriber| {
         subscriber.wait_index(last);
-        subscriber.told()
+        subscriber.received()
     });
     let indexes = cells.step(&cases, |_, login| {
-        let of_login = told.each_ref().map(|events| {
+        let of_login = received.each_ref().map(|events| {
             let events = events
                 .iter()
                 .filter(|it| it.event == "revocation" && it.data.contains(&login.id));
@@ -264,7 +264,7 @@ pub(super) fn feed(cells: &Cells) {
         of_login[0][0]
     });
     cells.check(&indexes, |_, index| {
-        check::none_of(&check::feeds(&told, &BTreeSet::from([*index])))
+        check::none_of(&check::feeds(&received, &BTreeSet::from([*index])))
     });
 }
 

@@ -78,7 +78,7 @@ fn retries_do_nothing_twice(cells: &Cells, stage: &Stage) {
             let request = via.end_request(login).expect("a request");
             request
                 .header("Idempotency-Key", &format!("end-{}", login.id))
-                .ask_surely()
+                .ask_until_applied()
         });
         assert_eq!(
             (done.status, again.status),
@@ -329,7 +329,7 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
             &format!("the old {name} of a client that {client:?} has not run"),
             Duration::from_millis(500),
             || {
-                let ttl = redis.ask_surely(&["TTL", &login.token]);
+                let ttl = redis.ask_until_applied(&["TTL", &login.token]);
                 at_leader.saved(login) == 2 && !matches!(ttl, RedisAnswer::Number(0..=600))
             },
         );
@@ -349,7 +349,7 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
         &login.token,
         &login_value(&login.user, 3).to_string(),
     ];
-    assert_eq!(waiting[0].ask_surely(&set), ok());
+    assert_eq!(waiting[0].ask_until_applied(&set), ok());
     wait_until("an answer for a client that has stopped sending", || {
         let mut redis = at_sleeper.redis();
         let answer = redis
@@ -440,7 +440,7 @@ fn one_watching_transaction_runs(stage: &Stage) {
     let ready = |redis: &mut RedisClient, key: &str, value: &str| {
         for words in [&["WATCH", key][..], &["MULTI"], &["SET", key, value]] {
             assert!(
-                matches!(redis.ask_surely(words), RedisAnswer::Word(_)),
+                matches!(redis.ask_until_applied(words), RedisAnswer::Word(_)),
                 "{words:?}"
             );
         }

@@ -52,7 +52,7 @@ fn assert_unchanged(stage: &Stage, way: Way, node: u64, Pair { active, ended }: 
     if active.is_stored() {
         let key = RedisAnswer::Value(Some(active.token.clone().into()));
         assert_eq!(
-            via.redis().ask_surely(&["KEYS", &active.token]),
+            via.redis().ask_until_applied(&["KEYS", &active.token]),
             RedisAnswer::List(Some(vec![key]))
         );
     }

@@ -60,7 +60,7 @@ impl Request {
 
     /// Repeats the request while the node asks for that.
     #[track_caller]
-    pub(super) fn ask_surely(&self) -> HttpAnswer {
+    pub(super) fn ask_until_applied(&self) -> HttpAnswer {
         cluster_tests::facts::wait_until("a final answer", || match self.ask() {
             answer if matches!(answer.status, 503 | 504) => Err(format!("{answer:?}")),
             answer => Ok(answer),
@@ -70,7 +70,7 @@ impl Request {
     /// The body of the final answer, which must have this status.
     #[track_caller]
     pub(super) fn expect(&self, status: u16) -> Value {
-        let answer = self.ask_surely();
+        let answer = self.ask_until_applied();
         assert_eq!(answer.status, status, "{answer:?}");
         answer.body
     }

@@ -120,7 +120,9 @@ pub(super) fn with_key(cluster: &TestCluster, application: &str, shown: &Value) 
 #[track_caller]
 pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String> {
     let request = Request::new(cluster.admin(1), "POST", "/console/session").bearer(key);
-    let answer = request.header("Sec-Fetch-Site", "same-origin").ask_surely();
+    let answer = request
+        .header("Sec-Fetch-Site", "same-origin")
+        .ask_until_applied();
     let cookie = answer
         .header("set-cookie")
         .and_then(|it| it.split(';').next());

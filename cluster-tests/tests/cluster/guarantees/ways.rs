@@ -340,7 +340,7 @@ impl<'a> Via<'a> {
             ),
             Way::Devices | Way::Console => panic!("{:?} takes no JWT", self.way),
         };
-        Answer::from_http(&request.ask_surely(), |body| {
+        Answer::from_http(&request.ask_until_applied(), |body| {
             member.is_none_or(|it| body[it] == true)
         })
     }
@@ -351,7 +351,7 @@ impl<'a> Via<'a> {
         if self.way == Way::ForwardAuth {
             // After a strict read, the node has applied all that was acknowledged.
             self.api("GET", "/v1/users/nobody/sessions?consistency=strict")
-                .ask_surely();
+                .ask_until_applied();
         }
         Answer::settled(|| self.try_check(login, ReadLevel::Strict))
     }
@@ -460,7 +460,7 @@ impl<'a> Via<'a> {
     #[track_caller]
     pub(super) fn saved(self, login: &Login) -> u64 {
         let path = format!("/v1/sessions/{}/data?consistency=strict", login.id);
-        let answer = self.api("GET", &path).ask_surely();
+        let answer = self.api("GET", &path).ask_until_applied();
         assert!(matches!(answer.status, 200 | 404), "{answer:?}");
         answer.body["save"].as_u64().unwrap_or(0)
     }

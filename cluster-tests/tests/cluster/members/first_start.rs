@@ -27,14 +27,14 @@ fn wrong_list_of_peers_prevents_a_cluster() {
         || (1..=3).all(|node| unformed(&cluster, node)),
     );
     wait_until("node 1 says that node 3's list differs", || {
-        let told = cluster
+        let received = cluster
             .status(1)
             .and_then(|it| it.waiting_for)
             .unwrap_or_default();
-        if told.contains("node 3") && told.contains("list") {
+        if received.contains("node 3") && received.contains("list") {
             Ok(())
         } else {
-            Err(told)
+            Err(received)
         }
     });
     assert!(
@@ -94,11 +94,11 @@ fn one_cluster(cluster: &TestCluster) {
         "{statuses:?}"
     );
     let client = cluster.client("story");
-    let session = client.start_surely(3, "ada");
+    let session = client.start_with_retry(3, "ada");
     assert!((1..=3).all(|node| {
         client
             .authenticate(node, &session, ReadLevel::Strict)
             .is_active()
     }));
-    facts::happy_end(cluster);
+    facts::check_final_state(cluster);
 }

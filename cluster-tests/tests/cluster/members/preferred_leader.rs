@@ -19,5 +19,5 @@ fn leader_moves_to_the_preferred_node() {
     });
     wait_for("node 3 leads", || cluster.leader().filter(|id| *id == 3));
     assert!(cluster.log(1).contains("to a better-placed node"));
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

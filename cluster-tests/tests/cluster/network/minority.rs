@@ -19,7 +19,7 @@ fn minority_goes_stale_and_recovers() {
     cut_off_and_heal(&cluster, follower);
     let leader = cluster.wait_leader();
     cut_off_and_heal(&cluster, leader);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Signs in to the console of a node, and returns the cookie.
@@ -51,7 +51,7 @@ fn shown(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
 
 fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
     let client = cluster.client("story").without_retries();
-    let session = client.start_surely(lonely, "ada");
+    let session = client.start_with_retry(lonely, "ada");
     let subscriber = cluster.follow_only(lonely, Some(&session.position));
     subscriber.wait_index(session.index);
     let cookie = signed_in(cluster, lonely);
@@ -60,7 +60,7 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
 
     cluster.cut_off(lonely);
     cluster.fresh(&majority);
-    let revoked = client.revoke_surely(majority[0], &session);
+    let revoked = client.revoke_with_retry(majority[0], &session);
     wait_until("the lonely node is stale", || {
         match client.authenticate(lonely, &session, ReadLevel::Local) {
             ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
@@ -81,9 +81,9 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
         !matches!(client.start(lonely, "eve"), WriteOutcome::Done(_)),
         "a write without a majority"
     );
-    let beats = subscriber.told().len();
-    subscriber.wait("heartbeats that are not fresh", |told| {
-        let unfresh = told[beats..]
+    let beats = subscriber.received().len();
+    subscriber.wait("heartbeats that are not fresh", |received| {
+        let unfresh = received[beats..]
             .iter()
             .filter(|it| it.event == "heartbeat" && it.json()["fresh"] == false)
             .count();
@@ -99,13 +99,15 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
             .authenticate(lonely, &session, ReadLevel::Local)
             .is_no("session_revoked")
     );
-    subscriber.wait("the revocation", |told| {
-        told.iter()
+    subscriber.wait("the revocation", |received| {
+        received
+            .iter()
             .any(|it| it.event == "revocation" && it.index() == Some(revoked.index))
             .then_some(())
     });
-    subscriber.wait("that the node is fresh again", |told| {
-        told.iter()
+    subscriber.wait("that the node is fresh again", |received| {
+        received
+            .iter()
             .any(|it| {
                 it.event == "heartbeat"
                     && it.index() >= Some(revoked.index)

@@ -18,17 +18,17 @@ fn resumed_node_accepts_no_revoked_session() {
     let cluster = TestCluster::formed("paused_node", 3);
     pause_and_revoke(&cluster, cluster.a_follower(), ReadLevel::Local);
     pause_and_revoke(&cluster, cluster.wait_leader(), ReadLevel::Strict);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn pause_and_revoke(cluster: &TestCluster, sleeper: u64, level: ReadLevel) {
     let client = cluster.client("story");
-    let session = client.start_surely(sleeper, "ada");
+    let session = client.start_with_retry(sleeper, "ada");
     assert!(client.authenticate(sleeper, &session, level).is_active());
 
     cluster.pause(sleeper);
     let awake = cluster.all_fresh();
-    client.revoke_surely(awake, &session);
+    client.revoke_with_retry(awake, &session);
     let longer = Duration::from_millis(MAX_STALENESS_MS + 200);
     holds_for("the others refuse it", longer, || {
         client

@@ -17,13 +17,13 @@ fn paused_sidecar_keeps_its_stream() {
     let cluster = TestCluster::formed("paused_streams-s", 1);
     let client = cluster.client("story");
     let sidecar = sidecar(&cluster, &[1]);
-    let [ended, active] = ["ada", "eve"].map(|user| client.start_surely(1, user));
+    let [ended, active] = ["ada", "eve"].map(|user| client.start_with_retry(1, user));
     accepts(&sidecar, &ended);
 
     sidecar.pause();
     // The sidecar cannot acknowledge, so the response comes when its lease has ended.
     let confirming = cluster.client("confirms").everywhere();
-    confirming.revoke_surely(1, &ended);
+    confirming.revoke_with_retry(1, &ended);
     sidecar.resume();
     assert_ne!(verify(&sidecar, &ended.jwt).status, 200);
     accepts(&sidecar, &active);
@@ -32,14 +32,14 @@ fn paused_sidecar_keeps_its_stream() {
         "401 session_revoked"
     );
     has_had_one_stream(&cluster, &sidecar, &active);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
 fn paused_node_keeps_its_streams() {
     let cluster = TestCluster::formed("paused_streams-n", 1);
     let sidecar = sidecar(&cluster, &[1]);
-    let session = cluster.client("story").start_surely(1, "ada");
+    let session = cluster.client("story").start_with_retry(1, "ada");
     accepts(&sidecar, &session);
 
     cluster.pause(1);
@@ -47,14 +47,14 @@ fn paused_node_keeps_its_streams() {
     cluster.resume(1);
     accepts(&sidecar, &session);
     has_had_one_stream(&cluster, &sidecar, &session);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
 fn paused_node_is_left_for_a_fresh_one() {
     let cluster = TestCluster::formed("paused_streams-f", 3);
     let sidecar = sidecar(&cluster, &[1, 2, 3]);
-    let session = cluster.client("story").start_surely(1, "ada");
+    let session = cluster.client("story").start_with_retry(1, "ada");
     accepts(&sidecar, &session);
 
     let paused = followed(&cluster, &sidecar);
@@ -63,7 +63,7 @@ fn paused_node_is_left_for_a_fresh_one() {
     accepts(&sidecar, &session);
     assert_ne!(followed(&cluster, &sidecar), paused);
     cluster.resume(paused);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]
@@ -74,7 +74,7 @@ fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
 /// Checks that the first stream of the sidecar is its only one, and still delivers.
 #[track_caller]
 fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
-    cluster.client("ends").revoke_surely(1, session);
+    cluster.client("ends").revoke_with_retry(1, session);
     sidecar.wait("401 session_revoked", |it| verify(it, &session.jwt));
     assert_eq!(streams(sidecar), 1, "{}", sidecar.log());
 }

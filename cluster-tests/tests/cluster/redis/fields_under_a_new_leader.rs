@@ -88,5 +88,5 @@ fn new_leader_goes_on_reading_sessions() {
         it => Err(it.to_string()),
     });
     cluster.start(leader);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

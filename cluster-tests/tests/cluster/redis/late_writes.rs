@@ -7,10 +7,10 @@
 //! 3. The same browser logs in again at once. An application like Express uses a new key, one like
 //!    PHP the old one. Every node has the new login.
 
-use cluster_tests::chance::Chance;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::rng::Rng;
 use serde_json::json;
 use std::thread;
 
@@ -46,15 +46,15 @@ impl Application {
 
 #[test]
 fn late_write_does_not_revive_a_session() {
-    let mut chance = Chance::of_this_run("late_writes");
+    let mut rng = Rng::of_this_run("late_writes");
     let cluster = TestCluster::formed_as(ClusterPlan::new("late_writes", 3).redis(&["user_id"]));
     for application in [Application::Express, Application::Php] {
         for browser in 0..LOGINS {
-            let nodes = [(); 3].map(|()| 1 + chance.below(3));
+            let nodes = [(); 3].map(|()| 1 + rng.below(3));
             revoked_while_saved(&cluster, application, browser, nodes);
         }
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn revoked_while_saved(

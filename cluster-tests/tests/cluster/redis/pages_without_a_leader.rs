@@ -79,5 +79,5 @@ fn no_page_finds_the_session_gone() {
     cluster.start_all();
     cluster.all_fresh();
     browser.page_soon();
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

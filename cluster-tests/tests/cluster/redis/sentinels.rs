@@ -171,5 +171,5 @@ fn sentinels_send_clients_to_a_serving_node() {
         );
     });
     cluster.start(node);
-    facts::happy_end(cluster);
+    facts::check_final_state(cluster);
 }

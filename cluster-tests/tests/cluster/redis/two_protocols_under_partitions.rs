@@ -10,13 +10,13 @@
 //! `CURFEW_TEST_FAULT_SECONDS` sets how long the faults go on, at least. `CURFEW_TEST_SEED` repeats the
 //! schedule of the faults, but not the interleaving of the threads.
 
-use cluster_tests::chance::Chance;
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, Operation};
 use cluster_tests::load;
 use cluster_tests::proxy::LinkState;
+use cluster_tests::rng::Rng;
 use std::time::Duration;
 
 const SECONDS: u64 = 12;
@@ -36,14 +36,14 @@ enum Fault {
 fn both_protocols_hold_under_random_partitions() {
     let seconds = std::env::var("CURFEW_TEST_FAULT_SECONDS").ok();
     let seconds = seconds.and_then(|it| it.parse().ok()).unwrap_or(SECONDS);
-    let chance = Chance::of_this_run("two_protocols_under_partitions");
+    let rng = Rng::of_this_run("two_protocols_under_partitions");
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("two_protocols_under_partitions", 3)
             .production_timers()
             .redis(&[]),
     );
-    load::with_clients(&cluster, &chance, CLIENTS, &NODES, || {
-        let (mut chance, until) = (chance.branch(CLIENTS), now_us() + seconds * 1_000_000);
+    load::with_clients(&cluster, &rng, CLIENTS, &NODES, || {
+        let (mut rng, until) = (rng.branch(CLIENTS), now_us() + seconds * 1_000_000);
         let mut faults = [
             Fault::Links(LinkState::Cut),
             Fault::Links(LinkState::Hold),
@@ -53,19 +53,19 @@ fn both_protocols_hold_under_random_partitions() {
             Fault::Pause,
             Fault::Kill,
         ];
-        chance.shuffle(&mut faults);
+        rng.shuffle(&mut faults);
         for fault in faults.into_iter().cycle().take_while(|_| now_us() < until) {
-            inject(&cluster, fault, &mut chance);
+            inject(&cluster, fault, &mut rng);
             clients_go_on(&cluster);
         }
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
-fn inject(cluster: &TestCluster, fault: Fault, chance: &mut Chance) {
+fn inject(cluster: &TestCluster, fault: Fault, rng: &mut Rng) {
     let leader = cluster.all_fresh();
-    let node = 1 + (leader - 1 + chance.pick(&[0, 0, 1, 2])) % 3;
-    let time = Duration::from_millis(300 + chance.below(2_700));
+    let node = 1 + (leader - 1 + rng.pick(&[0, 0, 1, 2])) % 3;
+    let time = Duration::from_millis(300 + rng.below(2_700));
     println!("{fault:?} at node {node} for {time:?}; node {leader} leads");
     match fault {
         Fault::Links(state) => cluster.set_links_of(node, state),

@@ -20,15 +20,16 @@ use serde_json::{Value, json};
 
 #[track_caller]
 fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
-    let session = client.start_surely(node, "ada");
-    client.revoke_surely(node, &session)
+    let session = client.start_with_retry(node, "ada");
+    client.revoke_with_retry(node, &session)
 }
 
 /// Waits until a subscriber hears from the node that it is fresh.
 #[track_caller]
 fn hears_fresh(follower: &FeedSubscriber, node: u64) {
-    follower.wait("a fresh node", |told| {
-        told.iter()
+    follower.wait("a fresh node", |received| {
+        received
+            .iter()
             .any(|it| it.node == node && it.json()["fresh"] == true)
             .then_some(())
     });
@@ -94,8 +95,9 @@ fn stale_accepting_verifier_is_always_named() {
     let others: Vec<u64> = (1..=3).filter(|it| *it != node).collect();
     others.iter().for_each(|it| cluster.kill(*it));
     let longer = cluster.follow(node, None, "ack=1&stale=accept&accept_seconds=61");
-    longer.wait("a heartbeat", |told| {
-        told.iter()
+    longer.wait("a heartbeat", |received| {
+        received
+            .iter()
             .any(|it| it.event == "heartbeat" && it.node == node)
             .then_some(())
     });
@@ -110,5 +112,5 @@ fn stale_accepting_verifier_is_always_named() {
     );
     cluster.start(node);
     cluster.all_fresh();
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

@@ -24,8 +24,8 @@ use serde_json::json;
 /// Revokes a new session everywhere through a node, and checks the counts in the response.
 #[track_caller]
 fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
-    let session = client.start_surely(node, "ada");
-    let revoked = client.revoke_surely(node, &session);
+    let session = client.start_with_retry(node, "ada");
+    let revoked = client.revoke_with_retry(node, &session);
     let parts = |what: &str, names: &[&str]| {
         names
             .iter()
@@ -80,10 +80,10 @@ fn confirmation_is_early_when_all_acknowledge() {
         .collect();
     let plain = cluster.follow(2, None, "");
     verifiers.iter().for_each(|verifier| verifier.wait_hello(1));
-    plain.wait("a hello", |told| (!told.is_empty()).then_some(()));
+    plain.wait("a hello", |received| (!received.is_empty()).then_some(()));
 
-    let session = client.start_surely(2, "ada");
-    let revoked = client.revoke_surely(3, &session);
+    let session = client.start_with_retry(2, "ada");
+    let revoked = client.revoke_with_retry(3, &session);
     assert_eq!(
         revoked.confirmed["nodes"],
         json!({"acked": 3, "lease_expired": 0, "total": 3}),
@@ -102,15 +102,15 @@ fn confirmation_is_early_when_all_acknowledge() {
         (&json!(true), &json!([]))
     );
     for verifier in &verifiers {
-        let told = verifier
+        let received = verifier
             .0
             .revocations()
             .into_iter()
             .find(|it| it.index() == Some(revoked.index))
             .expect("it was told");
         assert!(
-            told.at <= revoked.t1,
-            "the answer was there before a verifier was told: {told:?}, {revoked:?}"
+            received.at <= revoked.t1,
+            "the answer was there before a verifier was told: {received:?}, {revoked:?}"
         );
     }
     for node in 1..=3 {
@@ -121,7 +121,7 @@ fn confirmation_is_early_when_all_acknowledge() {
             "node {node}"
         );
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn moved_verifier_also_counts_at_its_old_node() {
             Err(format!("{revoked:?}"))
         }
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -167,8 +167,8 @@ fn confirmation_names_the_paused_node() {
     let lost = AckingSubscriber::on(&cluster, sleeper);
     lost.wait_counted();
     cluster.pause(sleeper);
-    let session = client.start_surely(awake, "ada");
-    let revoked = client.revoke_surely(awake, &session);
+    let session = client.start_with_retry(awake, "ada");
+    let revoked = client.revoke_with_retry(awake, &session);
     assert_eq!(
         revoked.confirmed["nodes"],
         json!({"acked": 2, "lease_expired": 1, "total": 3}),
@@ -203,7 +203,7 @@ fn confirmation_names_the_paused_node() {
         answers.iter().all(crate::common::is_revoked_or_unavailable),
         "{answers:?}"
     );
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn lagging_node_still_hears_the_others() {
         let asked = (1..=3)
             .find(|node| *node != leader && *node != other)
             .expect("another");
-        let session = client.start_surely(leader, "ada");
+        let session = client.start_with_retry(leader, "ada");
         cluster.set_link(leader, asked, LinkState::Cut);
         let revoked = client
             .clone()
@@ -252,7 +252,7 @@ fn lagging_node_still_hears_the_others() {
         "{revoked:?}"
     );
     assert_eq!(waited_for(&revoked, "behind"), [asked], "{revoked:?}");
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn confirmation_waits_for_a_restarted_node() {
     // The restarted node also does not know which nodes have left the cluster.
     let revoked = revoke(&client, victim);
     assert!(revoked.t1 - before_us >= MAX_STALENESS_MS * 1_000);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -307,5 +307,5 @@ fn removed_node_counts_until_its_lease_expires() {
         "{later:?}"
     );
     cluster.kill(leaver);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

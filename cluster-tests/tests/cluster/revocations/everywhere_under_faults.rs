@@ -11,7 +11,6 @@
 //! schedule of the faults, but not the interleaving of the threads.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
-use cluster_tests::chance::Chance;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -21,6 +20,7 @@ use cluster_tests::history::OperationOutcome;
 use cluster_tests::load;
 use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
 use cluster_tests::proxy::LinkState;
+use cluster_tests::rng::Rng;
 use cluster_tests::stored::{StoredClient, is_stored};
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -45,7 +45,7 @@ fn confirmed_revocations_hold_under_random_faults() {
         .ok()
         .and_then(|it| it.parse().ok())
         .unwrap_or(SECONDS);
-    let chance = Chance::of_this_run("everywhere_under_faults");
+    let rng = Rng::of_this_run("everywhere_under_faults");
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("everywhere_under_faults", 3)
             .production_timers()
@@ -61,30 +61,23 @@ fn confirmed_revocations_hold_under_random_faults() {
     let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
     let ended = Mutex::new(Vec::new());
     let revoke = |number, over: &AtomicBool| {
-        revoke_on(
-            &cluster,
-            &wanted,
-            &ended,
-            number,
-            chance.branch(number),
-            over,
-        );
+        revoke_on(&cluster, &wanted, &ended, number, rng.branch(number), over);
     };
     tries::with_readers(readers, &wanted, || {
         load::beside(REVOKERS, revoke, || {
-            let (mut chance, until) = (chance.branch(REVOKERS), now_us() + seconds * 1_000_000);
+            let (mut rng, until) = (rng.branch(REVOKERS), now_us() + seconds * 1_000_000);
             while now_us() < until {
-                inject_fault(&cluster, &verifiers, &mut chance);
+                inject_fault(&cluster, &verifiers, &mut rng);
             }
             wait_until("the history has enough operations", || {
                 let ended = ended.lock().expect("no thread has panicked").clone();
                 has_enough_operations(&cluster, &names, &ended)
-                    .inspect_err(|_| inject_fault(&cluster, &verifiers, &mut chance))
+                    .inspect_err(|_| inject_fault(&cluster, &verifiers, &mut rng))
             });
         });
     });
     verifiers.iter().for_each(ProxiedVerifier::fresh);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn has_enough_operations(
@@ -126,14 +119,14 @@ fn revoke_on(
     wanted: &SharedSessions,
     ended: &Mutex<Vec<StartedSession>>,
     number: u64,
-    mut chance: Chance,
+    mut rng: Rng,
     over: &AtomicBool,
 ) {
     let client = cluster.client(&format!("revoker-{number}")).everywhere();
     let mut redis = StoredClient::new(cluster, &format!("revoker-{number}"));
     let (mut count, mut asked) = (0, VecDeque::new());
     while !over.load(Ordering::SeqCst) {
-        let (node, user) = (1 + chance.below(3), format!("user-{number}-{count}"));
+        let (node, user) = (1 + rng.below(3), format!("user-{number}-{count}"));
         let started = if count % 2 == 0 {
             redis.start(node, &user)
         } else {
@@ -145,11 +138,11 @@ fn revoke_on(
         };
         wanted.add(&session);
         // The lifetime of a session is drawn, like the length of a fault.
-        park(Duration::from_millis(chance.below(400)));
-        if chance.percent(50) {
-            drop(client.revoke(1 + chance.below(3), &session));
+        park(Duration::from_millis(rng.below(400)));
+        if rng.percent(50) {
+            drop(client.revoke(1 + rng.below(3), &session));
         } else {
-            drop(client.revoke_user(1 + chance.below(3), &session.user, None));
+            drop(client.revoke_user(1 + rng.below(3), &session.user, None));
         }
         asked.push_back(session.clone());
         ended.lock().expect("no thread has panicked").push(session);
@@ -163,21 +156,21 @@ fn revoke_on(
 }
 
 /// Disrupts one node and one verifier, and then repairs both. A majority stays healthy.
-fn inject_fault(cluster: &TestCluster, verifiers: &[ProxiedVerifier<'_>; 3], chance: &mut Chance) {
-    let verifier = chance.pick(verifiers);
-    let link = match chance.below(4) {
+fn inject_fault(cluster: &TestCluster, verifiers: &[ProxiedVerifier<'_>; 3], rng: &mut Rng) {
+    let verifier = rng.pick(verifiers);
+    let link = match rng.below(4) {
         0 => LinkState::Hold,
         1 => LinkState::Cut,
-        2 => LinkState::Delay(50 + chance.below(400)),
-        _ => LinkState::BufferDown(200 + chance.below(3_000)),
+        2 => LinkState::Delay(50 + rng.below(400)),
+        _ => LinkState::BufferDown(200 + rng.below(3_000)),
     };
     match link {
         LinkState::BufferDown(_) => verifier.set_streams(link),
         _ => verifier.set(link),
     }
-    let node = 1 + chance.below(3);
-    let time = Duration::from_millis(200 + chance.below(3_000));
-    let fault = *chance.pick(&[Fault::Kill, Fault::Pause, Fault::Partition, Fault::None]);
+    let node = 1 + rng.below(3);
+    let time = Duration::from_millis(200 + rng.below(3_000));
+    let fault = *rng.pick(&[Fault::Kill, Fault::Pause, Fault::Partition, Fault::None]);
     // The timestamp uses the same clock as the history.
     println!(
         "{}: {fault:?} on node {node} for {time:?}; {link:?} on {}",

@@ -113,10 +113,12 @@ fn provider_learns_that_a_logout_is_not_stored() {
     shop.push_logout(1, &shop.logout_token(&moved), 200);
     shop.authenticate(1, &moved, 401);
 
-    let judged = || shop.cluster.metric(1, "curfew_provider_tokens_total");
-    let before = judged();
+    let evaluated = || shop.cluster.metric(1, "curfew_provider_tokens_total");
+    let before = evaluated();
     shop.push_logout(1, &shop.provider.id_token(SHOP, "eve", "eve"), 400);
-    facts::wait_for("the token is judged", || (judged() > before).then_some(()));
+    facts::wait_for("the token is judged", || {
+        (evaluated() > before).then_some(())
+    });
     let operator = shop.cluster.client("operator");
     let list = settled(200, || {
         operator.ask_admin(1, "GET", "/admin/v1/providers", None)
@@ -319,8 +321,8 @@ impl Shop {
         Self::open_as("providers_and_webhooks", 3)
     }
 
-    fn open_as(story: &str, nodes: u64) -> Self {
-        let plan = ClusterPlan::new(story, nodes).redis(&[]);
+    fn open_as(scenario: &str, nodes: u64) -> Self {
+        let plan = ClusterPlan::new(scenario, nodes).redis(&[]);
         let mut shop = Self {
             cluster: TestCluster::formed_as(plan.settings(ALLOW_LOOPBACK)),
             provider: MockProvider::start(),
@@ -487,13 +489,13 @@ impl Shop {
         let good = self.provider.logout_token(SHOP, "gone", None);
         // A node that has accepted a token has the keys, and fetches none by itself for an hour.
         (1..=3).for_each(|node| self.push_logout(node, &good, 200));
-        let judged = || self.cluster.metric(node, "curfew_provider_tokens_total");
+        let evaluated = || self.cluster.metric(node, "curfew_provider_tokens_total");
         let index = || {
             let status = self.cluster.status(node).expect("a status");
             status.node.last_log_index.expect("a log")
         };
-        let (judged_before, fetches_before, index_before) =
-            (judged(), self.provider.key_fetches(), index());
+        let (evaluated_before, fetches_before, index_before) =
+            (evaluated(), self.provider.key_fetches(), index());
 
         let began_us = cluster_tests::clock::now_us();
         let claims = self.provider.logout_claims(SHOP, &login.user, None);
@@ -504,7 +506,7 @@ impl Shop {
         (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &good, 200));
         // The node checks refused tokens again after its next fetch, and counts them only then.
         wait_until("the node has judged all tokens", || {
-            let count = judged() - judged_before;
+            let count = evaluated() - evaluated_before;
             (count >= f64::from(2 * BAD_TOKENS))
                 .then_some(())
                 .ok_or(format!("{count} are judged"))

@@ -92,7 +92,7 @@ fn every_node_tells_the_same() {
         TestCluster::formed_as(ClusterPlan::new("receipts_and_activity", 3).settings(SHORT_LOG));
     let client = cluster.client("users");
     for (node, user) in [(1, "ann"), (2, "bob"), (3, "eve")] {
-        client.start_surely(node, user);
+        client.start_with_retry(node, user);
     }
     // A node that has just started confirms only by the timer.
     let mut tries = 0;
@@ -189,7 +189,7 @@ fn earlier_release_means_no_receipt() {
     cluster.speaks(3, 19);
     cluster.start_all();
     cluster.all_fresh();
-    cluster.client("users").start_surely(1, "ann");
+    cluster.client("users").start_with_retry(1, "ann");
     let revoked = revoke(&cluster, 1, "ann");
     assert!(
         revoked["revoked"] != 0 && revoked.get("receipt").is_none(),

@@ -42,8 +42,8 @@ fn acting_session_ends_with_the_actors_own() {
     cluster.all_fresh();
     let services = [1, 2, 3].map(|node| service(&cluster, node));
     let (staff, ada) = (
-        client.start_surely(1, "support-1"),
-        client.start_surely(1, "ada"),
+        client.start_with_retry(1, "support-1"),
+        client.start_with_retry(1, "ada"),
     );
     let actor = json!({"session_token": staff.token, "reason": "ticket 4711"});
     let started = client
@@ -91,5 +91,5 @@ fn acting_session_ends_with_the_actors_own() {
         }
     }
     drop(services);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

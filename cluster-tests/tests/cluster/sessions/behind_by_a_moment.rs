@@ -25,17 +25,17 @@ fn lagging_follower_gives_no_wrong_refusal() {
     let cluster = TestCluster::planned(ClusterPlan::new("behind_by_a_moment", 3));
     cluster.start_all();
     let leader = cluster.all_fresh();
-    let story = LateFollower {
+    let scenario = LateFollower {
         client: cluster.client("story"),
         leader,
         follower: cluster.a_follower(),
     };
     for round in 0..ROUNDS {
-        story.a_policy(round % 2 == 0);
-        story.a_factor();
-        story.a_version();
+        scenario.a_policy(round % 2 == 0);
+        scenario.a_factor();
+        scenario.a_version();
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 struct LateFollower {

@@ -67,7 +67,7 @@ fn idle_edge() {
             );
         }
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Starts a session, and uses it at one node after the other, in quick succession. A rejection is

@@ -66,7 +66,7 @@ fn keyed_starts_are_done_once_while_leaders_die() {
     for (user, first) in &started {
         same_everywhere(&cluster, user, first);
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 fn snapshots_are_built_once(cluster: &TestCluster) {

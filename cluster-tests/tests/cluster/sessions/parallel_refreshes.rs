@@ -20,7 +20,7 @@ const REFRESHES: u64 = 200;
 fn parallel_refreshes() {
     let cluster = TestCluster::formed("parallel_refreshes", 3);
     let client = cluster.client("story");
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     let target = format!("/v1/sessions/{}", session.session);
     let patched = client
         .ask(
@@ -79,7 +79,7 @@ fn parallel_refreshes() {
     for (node, before) in (1..=3).zip(before) {
         assert_eq!(minted(&client, node) - before, 1, "node {node} signed once");
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]

@@ -56,8 +56,9 @@ fn policy_is_state() {
         );
     }
     for feed in &feeds {
-        feed.wait("a heartbeat with the new bound", |told| {
-            told.iter()
+        feed.wait("a heartbeat with the new bound", |received| {
+            received
+                .iter()
                 .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 6000)
                 .then_some(())
         });
@@ -65,9 +66,9 @@ fn policy_is_state() {
 
     changes_race(&client);
 
-    let long = client.start_surely(1, "ada");
+    let long = client.start_with_retry(1, "ada");
     let position = crate::change_policy(&cluster, 2, &json!({"jwt_ttl_seconds": 60}));
-    let revoked = client.revoke_surely(3, &long);
+    let revoked = client.revoke_with_retry(3, &long);
     for node in 1..=3 {
         // The position in the request below is that of the policy change, which is older than the
         // revocation.
@@ -97,10 +98,10 @@ fn a_lower_bound_binds(cluster: &TestCluster) {
     crate::change_policy(cluster, 1, &json!({"max_staleness_ms": 4000}));
     let leader = cluster.all_fresh();
     let follower = cluster.a_follower();
-    let session = client.start_surely(leader, "bob");
+    let session = client.start_with_retry(leader, "bob");
     cluster.applied(follower, session.index);
     cluster.cut_off(follower);
-    client.revoke_surely(leader, &session);
+    client.revoke_with_retry(leader, &session);
     wait_until(
         "the follower that is cut off stops answering",
         || match client
@@ -201,7 +202,7 @@ fn survives(cluster: &TestCluster, client: &RecordingClient) {
     cluster.applied(4, snapshot);
     cluster.fresh(&[1, 2, 3, 4]);
     assert_eq!(shown(4), before);
-    facts::happy_end(cluster);
+    facts::check_final_state(cluster);
 }
 
 #[track_caller]

@@ -87,22 +87,22 @@ fn retried_start_revives_no_revoked_session() {
     );
     cluster.start_all();
     cluster.all_fresh();
-    let mut story = IdempotentWrites {
+    let mut scenario = IdempotentWrites {
         client: cluster.client("story"),
         session: String::new(),
     };
-    let started = story.start(1);
+    let started = scenario.start(1);
     assert_eq!(started.status, 201, "{started:?}");
-    story.session = started.body["session"]["session_id"]
+    scenario.session = started.body["session"]["session_id"]
         .as_str()
         .expect("an id")
         .to_owned();
-    let changed = story.change(2);
+    let changed = scenario.change(2);
     assert!(
         changed.status == 200 && changed.body["session_token"].is_string(),
         "{changed:?}"
     );
-    let ended = story.end(3);
+    let ended = scenario.end(3);
     assert_eq!(
         (ended.status, &ended.body["revoked"]),
         (200, &json!(1)),
@@ -110,37 +110,41 @@ fn retried_start_revives_no_revoked_session() {
     );
 
     let firsts = [started, changed, ended];
-    let judge = |nodes: &[u64]| {
+    let evaluate = |nodes: &[u64]| {
         nodes
             .iter()
-            .for_each(|node| first_answers(&story, *node, &firsts))
+            .for_each(|node| first_answers(&scenario, *node, &firsts))
     };
-    judge(&[1, 2, 3]);
+    evaluate(&[1, 2, 3]);
     let leader = cluster.wait_leader();
     cluster.kill(leader);
-    judge(&(1..=3).filter(|it| *it != leader).collect::<Vec<_>>());
+    evaluate(&(1..=3).filter(|it| *it != leader).collect::<Vec<_>>());
     cluster.start(leader);
     cluster.all_fresh();
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.start_all();
     let leader = cluster.all_fresh();
-    judge(&[1, 2, 3]);
+    evaluate(&[1, 2, 3]);
 
     let snapshot = crate::snapshot_and_purge(&cluster, &[1, 2, 3]);
     cluster.start(4);
     cluster_tests::facts::add_member(&cluster, leader, 4);
     cluster.applied(4, snapshot);
     cluster.fresh(&[1, 2, 3, 4]);
-    judge(&[4, 1]);
-    promoted_once(&story.client, leader);
+    evaluate(&[4, 1]);
+    promoted_once(&scenario.client, leader);
 
     one_of_three(&cluster);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]
-fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]: &[HttpAnswer; 3]) {
-    let again = story.start(node);
+fn first_answers(
+    scenario: &IdempotentWrites,
+    node: u64,
+    [started, changed, ended]: &[HttpAnswer; 3],
+) {
+    let again = scenario.start(node);
     assert_eq!(
         (again.status, &again.position),
         (201, &started.position),
@@ -162,7 +166,7 @@ fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]:
         "node {node} gives a JWT: {again:?}"
     );
 
-    let again = story.change(node);
+    let again = scenario.change(node);
     assert_eq!(
         (again.status, &again.position),
         (200, &changed.position),
@@ -177,7 +181,7 @@ fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]:
         "node {node}: {again:?}"
     );
 
-    let again = story.end(node);
+    let again = scenario.end(node);
     for member in ["revoked", "index", "position"] {
         assert_eq!(
             again.body[member], ended.body[member],
@@ -189,13 +193,13 @@ fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]:
         &changed.body["session_token"],
     ] {
         let body = json!({"session_token": token, "consistency": "strict"});
-        let seen = story
+        let seen = scenario
             .client
             .ask(node, "POST", "/v1/sessions/authenticate", Some(&body))
             .expect("an answer");
         assert_eq!(seen.status, 401, "node {node}: {seen:?}");
     }
-    let other = story.send(
+    let other = scenario.send(
         node,
         "POST",
         "/v1/sessions",
@@ -245,12 +249,12 @@ fn promoted_once(client: &RecordingClient, leader: u64) {
 fn one_of_three(cluster: &TestCluster) {
     let answers: Vec<HttpAnswer> = std::thread::scope(|scope| {
         let ask = |node| {
-            let story = IdempotentWrites {
+            let scenario = IdempotentWrites {
                 client: cluster.client("at once"),
                 session: String::new(),
             };
             scope.spawn(move || {
-                story.send(
+                scenario.send(
                     node,
                     "POST",
                     "/v1/sessions",

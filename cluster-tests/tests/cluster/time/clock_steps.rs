@@ -21,11 +21,14 @@ const DECADE_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 fn clock_steps_never_resurrect() {
     let cluster = TestCluster::formed("clock_steps", 3);
     let client = cluster.client("story");
-    let (revoked, active) = (client.start_surely(1, "ada"), client.start_surely(2, "ada"));
+    let (revoked, active) = (
+        client.start_with_retry(1, "ada"),
+        client.start_with_retry(2, "ada"),
+    );
     let expired = client
         .start_with(3, "ada", json!({"ttl_seconds": 2}))
         .done("a start with a short life");
-    client.revoke_surely(1, &revoked);
+    client.revoke_with_retry(1, &revoked);
     wait_until("the short life is over", || {
         let seen = client.authenticate(1, &expired, ReadLevel::Strict);
         if seen.is_no("session_expired") {
@@ -49,7 +52,7 @@ fn clock_steps_never_resurrect() {
     cluster.start(leader);
     cluster.all_fresh();
     still_so(&cluster, &revoked, &expired, &active);
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -105,8 +108,8 @@ fn still_so(
         Duration::from_millis(800),
         || {
             let nodes = cluster.running();
-            let passing = client.start_surely(nodes[0], "eve");
-            client.revoke_surely(nodes[0], &passing);
+            let passing = client.start_with_retry(nodes[0], "eve");
+            client.revoke_with_retry(nodes[0], &passing);
             nodes.iter().all(|node| {
                 let seen = [revoked, expired, active]
                     .map(|it| client.authenticate(*node, it, ReadLevel::Strict));

@@ -54,8 +54,8 @@ fn recover(cluster: &TestCluster, node: u64, offset_ms: i64, arguments: &[&str])
 }
 
 /// A cluster that was formed while all clocks were ahead.
-fn formed_ahead(story: &str, nodes: u64, ahead_ms: i64) -> TestCluster {
-    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(story, nodes));
+fn formed_ahead(scenario: &str, nodes: u64, ahead_ms: i64) -> TestCluster {
+    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(scenario, nodes));
     (1..=nodes).for_each(|node| cluster.step_wall_clock(node, ahead_ms));
     cluster.start_all();
     cluster.all_fresh();
@@ -86,7 +86,7 @@ fn clock_condition(cluster: &TestCluster, node: u64) -> Option<String> {
 /// Starts a session, and returns the year of its start.
 fn year_of_a_start(cluster: &TestCluster, node: u64) -> String {
     let client = cluster.client("year");
-    let started = client.start_surely(node, "clocks");
+    let started = client.start_with_retry(node, "clocks");
     let shown = client
         .ask(
             node,
@@ -155,7 +155,7 @@ fn operator_accepts_the_clock_after_long_outage() {
                 }
             },
         );
-        let young = client.start_surely(node, "ada");
+        let young = client.start_with_retry(node, "ada");
         assert!(
             client
                 .authenticate_jwt(node, &young, ReadLevel::Strict)
@@ -333,7 +333,7 @@ fn synchronised_node_returns_after_long_outage() {
             .authenticate(1, &old, ReadLevel::Strict)
             .is_no("session_expired")
     );
-    let young = client.start_surely(1, "ada");
+    let young = client.start_with_retry(1, "ada");
     assert!(
         client
             .authenticate_jwt(1, &young, ReadLevel::Strict)
@@ -347,7 +347,7 @@ fn cluster_time_is_set_back_ten_years() {
     let client = cluster.client("2036");
     assert_eq!(year_of_a_start(&cluster, 1), year_at(DECADE_MS));
     let sessions: Vec<StartedSession> = (0..5)
-        .map(|n| client.start_surely(1 + n % 3, "ada"))
+        .map(|n| client.start_with_retry(1 + n % 3, "ada"))
         .collect();
     let follower = cluster.follow_only(2, None);
 
@@ -407,8 +407,8 @@ fn cluster_time_is_set_back_ten_years() {
         "{}",
         said(&repaired)
     );
-    follower.wait("resync", |told| {
-        told.iter().any(|it| it.event == "resync").then_some(())
+    follower.wait("resync", |received| {
+        received.iter().any(|it| it.event == "resync").then_some(())
     });
 
     let checked = |young: &StartedSession| {
@@ -443,7 +443,7 @@ fn cluster_time_is_set_back_ten_years() {
             assert_eq!(year_of_a_start(&cluster, node), year_at(0));
         }
     };
-    let young = client.start_surely(3, "ada");
+    let young = client.start_with_retry(3, "ada");
     checked(&young);
     let sound = recover(&cluster, 2, 0, &["--yes"]);
     assert!(
@@ -463,7 +463,7 @@ fn repair_requested_while_down_is_done() {
     for nodes in [1, 3] {
         let cluster = formed_ahead(&format!("recover_clock-offline-{nodes}"), nodes, DECADE_MS);
         let client = cluster.client("offline");
-        let old = client.start_surely(1, "ada");
+        let old = client.start_with_retry(1, "ada");
         (1..=nodes).for_each(|node| cluster.kill(node));
         (1..=nodes).for_each(|node| cluster.step_wall_clock(node, 0));
         let left = recover(&cluster, 1, 0, &["--yes"]);
@@ -480,7 +480,7 @@ fn repair_requested_while_down_is_done() {
                 clock_condition(&cluster, 1).map_or(Ok(()), Err)
             });
         }
-        let young = client.start_surely(1, "ada");
+        let young = client.start_with_retry(1, "ada");
         assert_eq!(year_of_a_start(&cluster, nodes), year_at(0));
         assert!(
             client
@@ -521,7 +521,7 @@ fn one_wrong_clock_moves_nothing() {
     cluster.step_wall_clock(3, DECADE_MS);
     cluster.start_all();
     cluster.all_fresh();
-    let session = cluster.client("one").start_surely(1, "ada");
+    let session = cluster.client("one").start_with_retry(1, "ada");
     all_right_under(&cluster, 3, &session);
     for wrong_ms in [60 * DAY_MS, 3_600_000, -3_600_000] {
         cluster.kill(2);
@@ -531,7 +531,7 @@ fn one_wrong_clock_moves_nothing() {
         all_right_under(&cluster, 2, &session);
         all_right_under(&cluster, 1, &session);
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Makes a node the leader, and checks sessions and times on all nodes before and after.
@@ -546,7 +546,7 @@ fn all_right_under(cluster: &TestCluster, leader: u64, session: &StartedSession)
                     .is_active(),
                 "node {node}, {when}"
             );
-            let young = client.start_surely(node, "eve");
+            let young = client.start_with_retry(node, "eve");
             assert!(
                 client
                     .authenticate(1 + node % 3, &young, ReadLevel::Strict)
@@ -587,7 +587,7 @@ fn all_right_under(cluster: &TestCluster, leader: u64, session: &StartedSession)
 fn single_node_follows_only_an_accepted_step() {
     let cluster = TestCluster::formed("recover_clock-alone", 1);
     let client = cluster.client("alone");
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     cluster.step_wall_clock(1, DECADE_MS);
     wait_until("the step is seen", || {
         clock_condition(&cluster, 1)
@@ -642,7 +642,7 @@ fn nodes_eleven_seconds_apart_go_on() {
         cluster.step_wall_clock(ahead, 11_000);
         cluster.fresh(&[leader, other]);
         for node in [leader, other] {
-            let started = client.start_surely(node, "ada");
+            let started = client.start_with_retry(node, "ada");
             assert!(
                 client
                     .authenticate_jwt(leader, &started, ReadLevel::Strict)
@@ -653,7 +653,7 @@ fn nodes_eleven_seconds_apart_go_on() {
                     .authenticate_jwt(other, &started, ReadLevel::Strict)
                     .is_active()
             );
-            client.revoke_surely(node, &started);
+            client.revoke_with_retry(node, &started);
             assert!(
                 !client
                     .authenticate(leader, &started, ReadLevel::Strict)
@@ -663,14 +663,14 @@ fn nodes_eleven_seconds_apart_go_on() {
     }
     cluster.start(third);
     cluster.all_fresh();
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
 fn leader_hands_over_when_its_clock_jumps() {
     let cluster = TestCluster::formed("recover_clock-jump", 3);
     let client = cluster.client("jump");
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     let leader = cluster.wait_leader();
     cluster.step_wall_clock(leader, DECADE_MS);
     wait_until("another leads", || match cluster.leader() {
@@ -683,7 +683,7 @@ fn leader_hands_over_when_its_clock_jumps() {
                 .authenticate(node, &session, ReadLevel::Strict)
                 .is_active()
         );
-        let young = client.start_surely(node, "ada");
+        let young = client.start_with_retry(node, "ada");
         assert!(
             client
                 .authenticate_jwt(node, &young, ReadLevel::Strict)
@@ -695,5 +695,5 @@ fn leader_hands_over_when_its_clock_jumps() {
     wait_until("its wall is followed again", || {
         clock_condition(&cluster, leader).map_or(Ok(()), Err)
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }

@@ -78,7 +78,7 @@ fn forgotten_revocation_never_reopens_a_session() {
 
     let sessions: Vec<StartedSession> = (0..SESSIONS as u64)
         .map(|number| {
-            let session = client.start_surely(1 + number % 3, "ada");
+            let session = client.start_with_retry(1 + number % 3, "ada");
             accepted(&right, &session);
             accepted(&slow, &session);
             session
@@ -91,7 +91,7 @@ fn forgotten_revocation_never_reopens_a_session() {
         || {
             let t1 = revoked
                 .iter()
-                .map(|it| client.revoke_surely(2, it).t1)
+                .map(|it| client.revoke_with_retry(2, it).t1)
                 .max()
                 .expect("some were revoked");
             for verifier in all {
@@ -135,17 +135,20 @@ fn forgotten_revocation_never_reopens_a_session() {
         1,
         &json!({"jwt_ttl_seconds": 3600, "idle_timeout_seconds": null}),
     );
-    let (good, bad) = (client.start_surely(1, "bob"), client.start_surely(2, "bob"));
+    let (good, bad) = (
+        client.start_with_retry(1, "bob"),
+        client.start_with_retry(2, "bob"),
+    );
     for verifier in all {
         accepted(verifier, &good);
         accepted(verifier, &bad);
     }
-    client.revoke_surely(3, &bad);
+    client.revoke_with_retry(3, &bad);
     for verifier in all {
         refused(verifier, &bad, &Refused::Revoked);
         accepted(verifier, &good);
     }
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn slow_first_leader_waits_for_other_clocks() {
     let short = client
         .start_with(1, "ada", json!({"ttl_seconds": 60}))
         .done("a start with a short life");
-    (1..=3).for_each(|node| accepted(&right, &client.start_surely(node, "ada")));
+    (1..=3).for_each(|node| accepted(&right, &client.start_with_retry(node, "ada")));
     wait_until("node 1 hands on", || match cluster.leader() {
         Some(2 | 3) => Ok(()),
         other => Err(format!("{other:?} leads")),
@@ -195,7 +198,7 @@ fn slow_first_leader_waits_for_other_clocks() {
                 .is_active()
         )
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// Fails if a verifier accepted the session's JWT later than the JWT lived. Its life is counted

@@ -74,15 +74,18 @@ fn every_verifier_refuses_and_the_figures_are_kept() {
 
     let text = std::fs::read_to_string(folder.path().join("curfew-bench-revocation.json"))
         .expect("the figures are kept");
-    let told: Value = serde_json::from_str(&text).expect("they are JSON");
-    let rounds = told["rounds"].as_array().expect("each round is told").len() as u64;
-    assert!(rounds > 0, "{told:#}");
+    let received: Value = serde_json::from_str(&text).expect("they are JSON");
+    let rounds = received["rounds"]
+        .as_array()
+        .expect("each round is told")
+        .len() as u64;
+    assert!(rounds > 0, "{received:#}");
     assert_eq!(
-        told["acknowledged_to_each_refusal"]["count"],
+        received["acknowledged_to_each_refusal"]["count"],
         rounds * VERIFIERS,
         "each verifier refused in each round"
     );
-    assert_eq!(told["acknowledged_to_last_refusal"]["count"], rounds);
+    assert_eq!(received["acknowledged_to_last_refusal"]["count"], rounds);
     let delays = Delays::parse(&text).expect("scripts/bench can read the figures");
     assert!(delays.p50_ms <= delays.max_ms, "{delays:?}");
     let svg = std::fs::read_to_string(folder.path().join("curfew-bench-revocation.svg"))

@@ -199,10 +199,10 @@ fn one_node_reports_on_all() {
     for member in status["members"].as_array().expect("members") {
         assert_eq!(member["reachable"], member["node_id"] == left, "{status}");
     }
-    let told = stranger().expect("the verdict");
+    let received = stranger().expect("the verdict");
     assert!(
-        told.contains(&silent) && !told.contains("127.0.0."),
-        "{told}"
+        received.contains(&silent) && !received.contains("127.0.0."),
+        "{received}"
     );
     for environment in [&all, &beside(&cluster, left)] {
         let output = curfew(DOCTOR, environment);

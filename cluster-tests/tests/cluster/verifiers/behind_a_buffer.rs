@@ -42,9 +42,9 @@ fn verifier_behind_a_buffer_becomes_stale() {
     let client = cluster.client("story");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
     let (good, bad, later) = (
-        client.start_surely(1, "good"),
-        client.start_surely(2, "bad"),
-        client.start_surely(3, "later"),
+        client.start_with_retry(1, "good"),
+        client.start_with_retry(2, "bad"),
+        client.start_with_retry(3, "later"),
     );
     for session in [&good, &bad, &later] {
         accepted(&verifier, session);
@@ -55,7 +55,7 @@ fn verifier_behind_a_buffer_becomes_stale() {
         // The verifier may have received what the nodes said before this moment, but nothing that
         // they say later.
         let from = now_us();
-        let revoked = client.revoke_surely(1, &bad);
+        let revoked = client.revoke_with_retry(1, &bad);
         tries::wait_asked_for(&cluster, &[verifier.name()], WATCHED);
         let until = from + BUFFER_MS * 1_000;
         stale_in_time(
@@ -80,7 +80,7 @@ fn verifier_behind_a_buffer_becomes_stale() {
         accepted(&verifier, &good);
         refused(&verifier, &later);
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 /// The delay of the stream grows all the time. A verifier that counted staleness from the arrival
@@ -90,7 +90,7 @@ fn lags_behind(cluster: &TestCluster, verifier: &ProxiedVerifier<'_>, later: &St
     let client = cluster.client("later");
     verifier.set_streams(LinkState::StretchDown(STRETCH));
     tries::wait_asked_for(cluster, &[verifier.name()], OLD);
-    let revoked = client.revoke_surely(2, later);
+    let revoked = client.revoke_with_retry(2, later);
     tries::wait_asked_for(
         cluster,
         &[verifier.name()],

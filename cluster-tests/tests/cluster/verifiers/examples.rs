@@ -85,24 +85,24 @@ fn example_services_refuse_revoked_sessions_in_time() {
     let client = cluster.client("story");
     let services = Services::start(&cluster);
 
-    let session = client.start_surely(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     accepted(&services, &session);
     let mut socket = opened(&services.websocket, &session.jwt);
-    let revoked = client.revoke_surely(2, &session);
+    let revoked = client.revoke_with_retry(2, &session);
     refused(&services, &session, revoked.t1);
     closed(&mut socket);
 
-    let other = client.start_surely(1, "eve");
+    let other = client.start_with_retry(1, "eve");
     services.all_say(&other.jwt, "200");
     let mut socket = opened(&services.websocket, &other.jwt);
     cluster.kill(1);
-    let revoked = client.revoke_surely(2, &other);
+    let revoked = client.revoke_with_retry(2, &other);
     refused(&services, &other, revoked.t1);
     closed(&mut socket);
     cluster.start(1);
     cluster.all_fresh();
 
-    let last = client.start_surely(1, "joe");
+    let last = client.start_with_retry(1, "joe");
     services.all_say(&last.jwt, "200");
     (1..=3).for_each(|node| cluster.kill(node));
     for reply in services.all_say(&last.jwt, "503 verifier_stale") {
@@ -113,7 +113,7 @@ fn example_services_refuse_revoked_sessions_in_time() {
     }
     cluster.start_all();
     services.all_say(&last.jwt, "200");
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]

@@ -73,22 +73,22 @@ fn a_sidecar_judges_within_the_bound() {
     let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
     sidecar.wait("200", |it| it.get("/readyz", &[]));
 
-    let session = client.start_surely(1, "ada/\u{e4}");
+    let session = client.start_with_retry(1, "ada/\u{e4}");
     accepted(&sidecar, &session);
-    let revoked = client.revoke_surely(2, &session);
+    let revoked = client.revoke_with_retry(2, &session);
     refused(&sidecar, &session, revoked.t1);
 
-    let other = client.start_surely(1, "eve");
+    let other = client.start_with_retry(1, "eve");
     sidecar.wait("200", |it| verify(it, &other.jwt));
     let followed = followed(&cluster, &sidecar);
     cluster.kill(followed);
     let alive = cluster.running()[0];
-    let revoked = client.revoke_surely(alive, &other);
+    let revoked = client.revoke_with_retry(alive, &other);
     refused(&sidecar, &other, revoked.t1);
     cluster.start(followed);
     cluster.all_fresh();
 
-    let last = client.start_surely(1, "joe");
+    let last = client.start_with_retry(1, "joe");
     sidecar.wait("200", |it| verify(it, &last.jwt));
     (1..=3).for_each(|node| cluster.kill(node));
     let stale = sidecar.wait("503 verifier_stale", |it| verify(it, &last.jwt));
@@ -112,7 +112,7 @@ fn a_sidecar_judges_within_the_bound() {
 
     let ended = sidecar.terminate();
     assert_eq!(ended.code(), Some(0), "{}", sidecar.log());
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 #[track_caller]

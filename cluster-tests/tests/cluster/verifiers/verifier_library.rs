@@ -66,7 +66,7 @@ fn verifier_library_survives_killed_nodes() {
             .all(|node| cluster.metric(node, "curfew_feed_subscribers") == 0.0)
             .then_some(())
     });
-    facts::happy_end(&cluster);
+    facts::check_final_state(&cluster);
 }
 
 impl ObservedVerifier {
@@ -156,7 +156,7 @@ impl ObservedVerifier {
 
 fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
     let sessions: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "ada"))
+        .map(|node| client.start_with_retry(node, "ada"))
         .collect();
     sessions.iter().for_each(|session| service.accepts(session));
     let watched = service
@@ -171,7 +171,7 @@ fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
         service.verifier.watch(&watched),
         service.verifier.watch(&other),
     );
-    let revoked = client.revoke_surely(2, &sessions[0]);
+    let revoked = client.revoke_with_retry(2, &sessions[0]);
     service.comes_to_refuse(&sessions[0], revoked.t1, &Refused::Revoked);
     let ended = wait_for("the watch to end", || watch.has_ended());
     assert_eq!(ended.reason, Reason::Session);
@@ -199,7 +199,7 @@ fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
 
 fn wide(service: &ObservedVerifier, client: &RecordingClient) {
     let sessions: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "eve"))
+        .map(|node| client.start_with_retry(node, "eve"))
         .collect();
     let revoked = client
         .revoke_user(3, "eve", Some(&sessions[1]))
@@ -207,10 +207,10 @@ fn wide(service: &ObservedVerifier, client: &RecordingClient) {
     service.comes_to_refuse(&sessions[0], revoked.t1, &Refused::Revoked);
     service.comes_to_refuse(&sessions[2], revoked.t1, &Refused::Revoked);
     service.accepts(&sessions[1]);
-    let later = client.start_surely(1, "eve");
+    let later = client.start_with_retry(1, "eve");
     service.accepts(&later);
 
-    let spared = client.start_surely(1, "spared");
+    let spared = client.start_with_retry(1, "spared");
     let shown = client
         .ask(1, "GET", &format!("/v1/sessions/{}", spared.session), None)
         .expect("an answer");
@@ -231,15 +231,15 @@ fn kills(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingCl
         cluster.wait_leader()
     }] {
         let (lives, ends) = (
-            client.start_surely(1, "lives"),
-            client.start_surely(2, "ends"),
+            client.start_with_retry(1, "lives"),
+            client.start_with_retry(2, "ends"),
         );
         service.accepts(&lives);
         let killed = victim(service, cluster);
         cluster.kill(killed);
         let others: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
         cluster.fresh(&others);
-        let revoked = client.revoke_surely(others[0], &ends);
+        let revoked = client.revoke_with_retry(others[0], &ends);
         service.comes_to_refuse(&ends, revoked.t1, &Refused::Revoked);
         service.ready();
         service.accepts(&lives);
@@ -269,7 +269,7 @@ fn followed(service: &ObservedVerifier, cluster: &TestCluster) -> u64 {
 }
 
 fn keys(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingClient) {
-    let old = client.start_surely(1, "old");
+    let old = client.start_with_retry(1, "old");
     let rotated = client
         .admin(
             2,
@@ -281,7 +281,7 @@ fn keys(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingCli
     (1..=3)
         .for_each(|node| cluster.applied(node, rotated.index().expect("a write has a position")));
     let new: Vec<StartedSession> = (1..=3)
-        .map(|node| client.start_surely(node, "new"))
+        .map(|node| client.start_with_retry(node, "new"))
         .collect();
     let kid = kid_of(&new[0].jwt);
     assert_ne!(kid, kid_of(&old.jwt));
@@ -300,7 +300,7 @@ fn keys(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingCli
         service.comes_to_refuse(session, acknowledged_us, &Refused::KeyWithdrawn)
     });
     service.accepts(&old);
-    let third = client.start_surely(1, "third");
+    let third = client.start_with_retry(1, "third");
     wait_until("a JWT of the third key is accepted", || {
         service
             .verifier

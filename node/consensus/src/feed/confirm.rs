@@ -18,7 +18,7 @@ impl Hub {
         until: BootTime,
     ) -> Report {
         debug_assert!(
-            self.told() >= index,
+            self.reported() >= index,
             "entry {index} is confirmed before it is published (G4)"
         );
         let needed = self

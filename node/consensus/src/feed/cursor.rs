@@ -23,20 +23,22 @@ pub(super) struct StreamCursor {
 }
 
 impl StreamCursor {
-    /// Creates a cursor when `told` is the last published index and `place` is the end of the ring.
+    /// Creates a cursor when `reported` is the last published index and `place` is the end of the ring.
     pub(super) fn new(
         after: Option<Position>,
         cluster: ClusterId,
-        told: LogIndex,
+        reported: LogIndex,
         floor: LogIndex,
         place: Place,
     ) -> Self {
         let lost = after.is_some_and(|after| after.cluster != cluster || after.index < floor);
-        let position = after.filter(|_| !lost).map_or(told, |after| after.index);
+        let position = after
+            .filter(|_| !lost)
+            .map_or(reported, |after| after.index);
         Self {
             cluster,
             position,
-            backlog: (position < told).then_some(told),
+            backlog: (position < reported).then_some(reported),
             place,
             lost,
             beats_ahead: 0,
@@ -56,8 +58,8 @@ impl StreamCursor {
     }
 
     /// The index up to which the client has everything that this node has published.
-    pub(super) fn told_to_it(&self, told: LogIndex) -> LogIndex {
-        self.position.min(told)
+    pub(super) fn reported_to_subscriber(&self, reported: LogIndex) -> LogIndex {
+        self.position.min(reported)
     }
 
     /// Whether the client may be told that the node is fresh at `index`. A client that is ahead of
@@ -69,8 +71,12 @@ impl StreamCursor {
 
     /// The index that the client has applied, according to its start position; 0 if that position
     /// cannot be served.
-    pub(super) fn declared(&self, told: LogIndex) -> LogIndex {
-        if self.lost { 0 } else { self.told_to_it(told) }
+    pub(super) fn declared(&self, reported: LogIndex) -> LogIndex {
+        if self.lost {
+            0
+        } else {
+            self.reported_to_subscriber(reported)
+        }
     }
 
     /// The position in `hello`. `None` before a `resync`: the client must keep its old position

@@ -1,12 +1,12 @@
 //! Encodes the messages of the feed as Server-Sent Events, and each revocation as JSON: one flat
 //! object for every scope.
 
-use super::pulse::Pulse;
+use super::freshness_fields::FreshnessFields;
 use bytes::Bytes;
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
-    ClusterId, LogIndex, Moment, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
-    UserGroup,
+    ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
+    Timestamp, UserGroup,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
@@ -73,7 +73,7 @@ pub(super) struct HelloData<'a> {
     pub(super) nonce: Option<&'a str>,
     pub(super) heartbeat_ms: u64,
     #[serde(flatten)]
-    pub(super) pulse: Pulse,
+    pub(super) freshness_fields: FreshnessFields,
 }
 
 /// The first message, with the reconnect delay. It has no id if a `resync` follows: if the
@@ -156,14 +156,14 @@ impl RevocationFrames {
 }
 
 /// A heartbeat.
-pub(super) fn heartbeat(cluster: ClusterId, pulse: &Pulse) -> Frame {
+pub(super) fn heartbeat(cluster: ClusterId, freshness_fields: &FreshnessFields) -> Frame {
     Frame::new(
         Some(Position {
             cluster,
-            index: pulse.index,
+            index: freshness_fields.index,
         }),
         "heartbeat",
-        pulse,
+        freshness_fields,
     )
 }
 
@@ -273,8 +273,8 @@ pub struct RevocationShape<'a> {
     pub kid: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Cow<'a, str>>,
-    pub at: AsText<Moment>,
-    pub until: AsText<Moment>,
+    pub at: AsText<Timestamp>,
+    pub until: AsText<Timestamp>,
 }
 
 impl<'a> RevocationShape<'a> {
@@ -339,15 +339,15 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 
-    fn pulse() -> Pulse {
-        Pulse {
+    fn freshness_fields() -> FreshnessFields {
+        FreshnessFields {
             index: 4711,
             fresh: true,
             staleness_ms: 3,
             max_staleness_ms: 2000,
             boot: "b".into(),
             t_ms: 9,
-            now: AsText(Moment(1_767_261_600_000)),
+            now: AsText(Timestamp(1_767_261_600_000)),
         }
     }
 
@@ -357,7 +357,7 @@ mod tests {
 
     #[test]
     fn heartbeat_can_be_sent_without_its_id() {
-        let frame = heartbeat(CLUSTER, &pulse());
+        let frame = heartbeat(CLUSTER, &freshness_fields());
         let data = r#"{"index":4711,"fresh":true,"staleness_ms":3,"max_staleness_ms":2000,"boot":"b","t_ms":9,"now":"2026-01-01T10:00:00.000Z"}"#;
         assert_eq!(
             text(&frame.with_id()),
@@ -376,7 +376,7 @@ mod tests {
             cluster: AsText(CLUSTER),
             nonce,
             heartbeat_ms: 250,
-            pulse: pulse(),
+            freshness_fields: freshness_fields(),
         };
         let bytes = hello(Some(7), &hello_of(Some("a\n\nevent: revocation")));
         let head = "retry: 1000\nid: 7f3ac210.7\nevent: hello\ndata: {\"subscriber\":\"s\",\"cluster\":\"7f3ac210\",";
@@ -407,8 +407,8 @@ mod tests {
         let revocations = vec![Revocation::new(scope, reason.map(str::to_owned))];
         let entry = Arc::new(RevocationEntry {
             index: 9,
-            at: Moment(1_767_261_600_000),
-            until: Moment(1_767_261_917_000),
+            at: Timestamp(1_767_261_600_000),
+            until: Timestamp(1_767_261_917_000),
             revocations,
         });
         serde_json::to_string(&ListedRevocation::all(&entry).next().unwrap()).unwrap()

@@ -1,7 +1,7 @@
 //! This node's freshness, as reported in heartbeats (G2).
 
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::clock::{BootTime, ClockReading};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,14 +25,14 @@ pub struct HeartbeatFacts {
     /// The `max_staleness` of the policy, milliseconds.
     pub max_staleness_ms: u64,
     /// Cluster time.
-    pub now: Moment,
+    pub now: Timestamp,
 }
 
 /// A node's freshness, as reported in heartbeats, `hello`, the revocation list, and responses to
 /// acknowledgments. In a response that echoes the caller's nonce, the values are sampled after the
 /// request arrives, so the caller can use them as an anchor for its own clock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Pulse {
+pub struct FreshnessFields {
     /// The node has published every revocation up to this log index.
     pub index: LogIndex,
     /// Whether the node is fresh.
@@ -46,13 +46,13 @@ pub struct Pulse {
     /// The node's boot clock, in milliseconds.
     pub t_ms: u64,
     /// Cluster time.
-    pub now: AsText<Moment>,
+    pub now: AsText<Timestamp>,
 }
 
 impl HeartbeatFacts {
     /// The facts before the first heartbeat: not fresh, and as stale as the hub is old.
     #[must_use]
-    pub fn unknown(reading: ClockReading, max_staleness_ms: u64, now: Moment) -> Self {
+    pub fn unknown(reading: ClockReading, max_staleness_ms: u64, now: Timestamp) -> Self {
         Self {
             reading,
             fresh: false,
@@ -78,14 +78,14 @@ impl HeartbeatFacts {
     }
 
     /// Estimates cluster time at a later moment from these facts.
-    pub(super) fn now_at(&self, boot: BootTime) -> Moment {
+    pub(super) fn now_at(&self, boot: BootTime) -> Timestamp {
         self.now.plus_ms(boot.ms_since(self.reading.boot))
     }
 
     /// The values for a heartbeat. `t_ms` is rounded down, so that a client never assumes more
     /// freshness than there is.
     #[must_use]
-    pub fn heartbeat(&self, index: LogIndex, boot: &Arc<str>) -> Pulse {
+    pub fn heartbeat(&self, index: LogIndex, boot: &Arc<str>) -> FreshnessFields {
         let Self {
             reading,
             fresh,
@@ -97,7 +97,7 @@ impl HeartbeatFacts {
         // This limits the staleness to the age of the boot clock, also for a node that was never
         // fresh.
         let staleness_ms = t_ms - self.fresh_as_of_ms();
-        Pulse {
+        FreshnessFields {
             index,
             fresh,
             staleness_ms,
@@ -111,14 +111,14 @@ impl HeartbeatFacts {
     /// The values at a later reading. The caller subtracts `t_ms` as an anchor, so it is rounded
     /// up. The staleness grows by the same amount, so both uses stay on the safe side.
     #[must_use]
-    pub fn at(&self, reading: ClockReading, index: LogIndex, boot: &Arc<str>) -> Pulse {
+    pub fn at(&self, reading: ClockReading, index: LogIndex, boot: &Arc<str>) -> FreshnessFields {
         let t_ms = reading.boot.0.div_ceil(1000);
         let staleness_ms = t_ms.saturating_sub(self.fresh_as_of_ms());
         let fresh = self.fresh
             && reading.jumps == self.reading.jumps
             && staleness_ms <= self.max_staleness_ms;
         let now = self.now_at(reading.boot);
-        Pulse {
+        FreshnessFields {
             index,
             fresh,
             staleness_ms,
@@ -149,7 +149,7 @@ mod tests {
             fresh: true,
             staleness_ms: 40,
             max_staleness_ms: 2_000,
-            now: Moment(77),
+            now: Timestamp(77),
         };
         let boot: Arc<str> = "b".into();
         assert_eq!(
@@ -171,7 +171,7 @@ mod tests {
         let later = facts.at(reading(5_100_100), 9, &boot);
         assert_eq!(
             (later.fresh, later.t_ms, later.staleness_ms, later.now.0),
-            (true, 5_101, 141, Moment(176))
+            (true, 5_101, 141, Timestamp(176))
         );
         assert!(facts.at(reading(6_960_000), 9, &boot).fresh);
         assert!(

@@ -3,8 +3,8 @@
 
 use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
+use super::freshness_fields::{FreshnessFields, HeartbeatFacts};
 use super::leases::{AckStatus, GONE_MAX, Leases, Report, StalenessBounds};
-use super::pulse::{HeartbeatFacts, Pulse};
 use super::ring::{Head, Overtaken, Place, Ring, RingItem};
 use super::signal::{Signal, Signals, Urgency};
 use super::subscribers::{
@@ -13,10 +13,10 @@ use super::subscribers::{
 use curfew_model::as_text::AsText;
 use curfew_model::command::Event;
 use curfew_model::domain::{
-    ClusterId, LogIndex, Moment, NodeId, PolicyInForce, Position, SecretHash,
+    ClusterId, LogIndex, NodeId, PolicyInForce, Position, SecretHash, Timestamp,
 };
 use curfew_platform::clock::{BootTime, Clock};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::View;
 use curfew_telemetry::names;
 use std::collections::HashSet;
@@ -87,13 +87,13 @@ struct HubParts {
 
 struct HubState {
     /// The last published index. Everything up to this index is in the ring or in the state.
-    told: LogIndex,
+    reported: LogIndex,
     /// The index of the last known signing key change. Changes from before this process started are
     /// unknown, so the initial value is the first published index.
     keys_changed: LogIndex,
     facts: HeartbeatFacts,
     /// When cluster time was last set back, and the time it was set to.
-    set_back: Option<(BootTime, Moment)>,
+    set_back: Option<(BootTime, Timestamp)>,
     ring: Ring,
     stream_registry: StreamRegistry,
     leases: Leases,
@@ -116,7 +116,7 @@ impl HubState {
     /// contains the later, incorrect time. It is clamped here, because the revocation list would
     /// otherwise omit revocations that verifiers still need.
     fn know(&mut self, facts: HeartbeatFacts) {
-        self.caught_up = self.caught_up.or(facts.fresh.then_some(self.told));
+        self.caught_up = self.caught_up.or(facts.fresh.then_some(self.reported));
         self.facts = match self.set_back {
             Some((at, to)) if facts.reading.boot <= at => HeartbeatFacts {
                 now: facts.now.min(to),
@@ -161,7 +161,7 @@ impl Hub {
         let facts =
             HeartbeatFacts::unknown(reading, state.policy().max_staleness_ms, state.last_at());
         let staleness_bounds = StalenessBounds::new(facts.max_staleness_ms);
-        let (told, inherited) = (state.last_applied(), state.policy_in_force().clone());
+        let (reported, inherited) = (state.last_applied(), state.policy_in_force().clone());
         let has_policy = state.cluster().is_some();
         drop(state);
         let ring = Ring::new(settings.subscriber_queue_max);
@@ -170,13 +170,13 @@ impl Hub {
             StreamRegistry::new(settings.subscribers_max, settings.streams_per_key_max);
         let leases = Leases::new(reading.boot, GONE_MAX);
         let (boot, wake, lowest) = (
-            dice::nonce().into(),
+            random::nonce().into(),
             Signal::default(),
             watch::Sender::new(leases.lowest()),
         );
         let inner = HubState {
-            told,
-            keys_changed: told,
+            reported,
+            keys_changed: reported,
             facts,
             set_back: None,
             ring,
@@ -247,7 +247,7 @@ impl Hub {
         for item in items {
             // The log is replayed after a restart. Skip entries that the view already contained
             // when the hub was created.
-            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.told)
+            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.reported)
             {
                 continue;
             }
@@ -264,7 +264,7 @@ impl Hub {
             }
             inner.ring.push(item);
         }
-        inner.told = inner.told.max(applied);
+        inner.reported = inner.reported.max(applied);
         let (facts, caught_up) = (inner.facts, inner.caught_up);
         drop(inner);
         if !silent {
@@ -300,7 +300,7 @@ impl Hub {
     pub fn installed(&self, applied: LogIndex) {
         let inherited = self.0.view.read().policy_in_force().clone();
         let mut inner = self.lock();
-        if applied <= inner.told {
+        if applied <= inner.reported {
             return;
         }
         inner
@@ -309,7 +309,7 @@ impl Hub {
         (inner.inherited, inner.has_policy) = (inherited, true);
         inner.ring.push(RingItem::Installed(applied));
         inner.ring.push(RingItem::SigningKeys(frame::keys()));
-        (inner.told, inner.keys_changed) = (applied, applied);
+        (inner.reported, inner.keys_changed) = (applied, applied);
         drop(inner);
         self.0.wake.send(Urgency::AtOnce);
     }
@@ -323,10 +323,10 @@ impl Hub {
         inner.know(facts);
         let facts = inner.facts;
         let Some(cluster) = cluster else { return };
-        let told = inner.told;
+        let reported = inner.reported;
         inner.ring.push(RingItem::Heartbeat(
-            told,
-            frame::heartbeat(cluster, &facts.heartbeat(told, &self.0.boot)),
+            reported,
+            frame::heartbeat(cluster, &facts.heartbeat(reported, &self.0.boot)),
         ));
         drop(inner);
         self.0.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
@@ -336,7 +336,7 @@ impl Hub {
 
     /// Closes the streams whose API key has been revoked or replaced, or has expired. This also
     /// runs on every heartbeat, because neither expiration nor a snapshot produces an event.
-    fn end_useless(&self, now: Moment) {
+    fn end_useless(&self, now: Timestamp) {
         let keys = self.lock().stream_registry.keys();
         let useless: HashSet<SecretHash> = {
             let state = self.0.view.read();
@@ -365,7 +365,8 @@ impl Hub {
         }
         inner.stream_registry.room_for(&subscription.key_name)?;
         let place = inner.ring.head();
-        let mut course = StreamCursor::new(subscription.after, cluster, inner.told, floor, place);
+        let mut course =
+            StreamCursor::new(subscription.after, cluster, inner.reported, floor, place);
         let me = Arc::new(Subscriber::new(
             subscriber_id(self.0.settings.node_id),
             &subscription,
@@ -373,7 +374,7 @@ impl Hub {
         ));
         inner.stream_registry.enter(me.clone());
         if let Some(mode) = subscription.verifier {
-            let declared = course.declared(inner.told);
+            let declared = course.declared(inner.reported);
             inner
                 .leases
                 .open(&me.id, &me.key_name, mode, declared, reading.boot);
@@ -388,8 +389,13 @@ impl Hub {
             .resumes_below(inner.keys_changed)
             .then(|| frame::keys().with_id());
         let facts = inner.facts.within(max_staleness_ms);
-        let mut pulse = facts.at(reading, course.told_to_it(inner.told), &self.0.boot);
-        pulse.fresh &= course.is_live() && course.may_hear_fresh(fresh_from, inner.told);
+        let mut freshness_fields = facts.at(
+            reading,
+            course.reported_to_subscriber(inner.reported),
+            &self.0.boot,
+        );
+        freshness_fields.fresh &=
+            course.is_live() && course.may_hear_fresh(fresh_from, inner.reported);
         drop(inner);
         let nonce = subscription.nonce.as_deref();
         let hello = HelloData {
@@ -397,7 +403,7 @@ impl Hub {
             cluster: AsText(cluster),
             nonce,
             heartbeat_ms: self.0.settings.heartbeat_ms,
-            pulse,
+            freshness_fields,
         };
         let hello = frame::hello(course.id_of_hello(), &hello);
         Ok(StreamStart {
@@ -458,10 +464,10 @@ impl Hub {
             .get(subscriber)
             .filter(|found| found.key_name == key_name)
             .ok_or(AckError::NotHere)?;
-        if index > inner.told {
+        if index > inner.reported {
             return Err(AckError::Ahead {
                 acked: index,
-                told: inner.told,
+                reported: inner.reported,
             });
         }
         let before = inner.leases.ack(subscriber, index);
@@ -496,16 +502,16 @@ impl Hub {
     /// Returns the current heartbeat fields for a response that echoes a nonce. Must be called
     /// after the request has arrived.
     #[must_use]
-    pub(crate) fn pulse(&self) -> Pulse {
+    pub(crate) fn freshness_fields(&self) -> FreshnessFields {
         let reading = self.0.clock.reading();
         let inner = self.lock();
-        inner.facts.at(reading, inner.told, &self.0.boot)
+        inner.facts.at(reading, inner.reported, &self.0.boot)
     }
 
     /// The last published index.
     #[must_use]
-    pub fn told(&self) -> LogIndex {
-        self.lock().told
+    pub fn reported(&self) -> LogIndex {
+        self.lock().reported
     }
 
     /// Returns the current statistics.
@@ -532,7 +538,7 @@ impl Hub {
                 .map(|subscriber| head.saturating_sub(subscriber.place()))
                 .max()
                 .unwrap_or(0),
-            ack_lag_max: inner.told.saturating_sub(inner.leases.lowest()),
+            ack_lag_max: inner.reported.saturating_sub(inner.leases.lowest()),
             events_total: total(&counts.events),
             heartbeats_total: total(&counts.heartbeats),
             dropped_total: total(&counts.dropped),
@@ -595,9 +601,9 @@ impl Hub {
         if inner.confirming >= index {
             return;
         }
-        let told = inner.told;
-        inner.confirming = told;
-        inner.ring.push(RingItem::Confirm(frame::confirm(told)));
+        let reported = inner.reported;
+        inner.confirming = reported;
+        inner.ring.push(RingItem::Confirm(frame::confirm(reported)));
         drop(inner);
         self.0.wake.send(Urgency::AtOnce);
     }
@@ -655,7 +661,7 @@ impl Hub {
             Ok(items) => Look::Items(items.cloned().collect()),
             Err(Overtaken) => {
                 self.0.counts.dropped.fetch_add(1, Ordering::Relaxed);
-                Look::Overtaken(inner.told, inner.ring.head())
+                Look::Overtaken(inner.reported, inner.ring.head())
             }
         }
     }
@@ -664,7 +670,7 @@ impl Hub {
     pub(super) fn resync(&self) -> (LogIndex, Place) {
         self.0.counts.resyncs.fetch_add(1, Ordering::Relaxed);
         let inner = self.lock();
-        (inner.told, inner.ring.head())
+        (inner.reported, inner.ring.head())
     }
 
     /// The index for which a caller is waiting for acknowledgments, if any. A stream that skipped
@@ -719,7 +725,7 @@ fn seconds(ms: u64) -> f64 {
 }
 
 fn subscriber_id(node: NodeId) -> String {
-    format!("{node}-{}", dice::nonce())
+    format!("{node}-{}", random::nonce())
 }
 
 /// Returns the node that serves this subscriber's stream, or `None` if the ID is malformed.

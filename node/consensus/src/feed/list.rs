@@ -1,10 +1,10 @@
 //! The paginated list of revocations that are still relevant. A verifier loads it at startup.
 
 use super::frame::ListedRevocation;
+use super::freshness_fields::FreshnessFields;
 use super::hub::Hub;
-use super::pulse::Pulse;
 use super::stream::PAGE_ENTRIES;
-use curfew_model::domain::{LogIndex, Moment, Position, RevocationEntry, UserGroup};
+use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
 use std::sync::Arc;
 
 /// A page of the list.
@@ -16,7 +16,7 @@ pub struct RevocationPage {
     /// starts here has no gap.
     pub position: Position,
     /// The node's freshness before it read the list; an anchor if the response echoes a nonce.
-    pub pulse: Pulse,
+    pub freshness_fields: FreshnessFields,
     /// The `after` parameter for the next page, if there is one.
     pub next_after: Option<LogIndex>,
 }
@@ -34,34 +34,37 @@ impl Hub {
         changes: bool,
         users: Option<UserGroup>,
     ) -> Option<RevocationPage> {
-        let pulse = self.pulse();
-        let position = self.position(pulse.index)?;
-        let kept_ms = self.view().read().revocation_retention_ms(pulse.now.0);
+        let freshness_fields = self.freshness_fields();
+        let position = self.position(freshness_fields.index)?;
+        let kept_ms = self
+            .view()
+            .read()
+            .revocation_retention_ms(freshness_fields.now.0);
         let mut page = Page {
             revocations: Vec::new(),
             limit,
-            now: pulse.now.0,
+            now: freshness_fields.now.0,
             kept_ms,
             changes,
             users,
         };
-        let next_after = self.fill(&mut page, after.unwrap_or(0), pulse.index);
+        let next_after = self.fill(&mut page, after.unwrap_or(0), freshness_fields.index);
         Some(RevocationPage {
             revocations: page.revocations,
             position,
-            pulse,
+            freshness_fields,
             next_after,
         })
     }
 
-    /// Fills the page. Returns the start of the next page, or `None` if everything up to `told` was
+    /// Fills the page. Returns the start of the next page, or `None` if everything up to `reported` was
     /// read.
-    fn fill(&self, page: &mut Page, mut after: LogIndex, told: LogIndex) -> Option<LogIndex> {
+    fn fill(&self, page: &mut Page, mut after: LogIndex, reported: LogIndex) -> Option<LogIndex> {
         loop {
             let entries = self
                 .view()
                 .read()
-                .revocations_after(after, told, PAGE_ENTRIES);
+                .revocations_after(after, reported, PAGE_ENTRIES);
             for entry in &entries {
                 if !page.take(entry) {
                     return Some(after);
@@ -78,7 +81,7 @@ impl Hub {
 struct Page {
     revocations: Vec<ListedRevocation>,
     limit: usize,
-    now: Moment,
+    now: Timestamp,
     /// How long a new revocation is kept.
     kept_ms: u64,
     /// Whether to list changes too.

@@ -15,10 +15,10 @@
 mod confirm;
 mod cursor;
 mod frame;
+mod freshness_fields;
 mod hub;
 mod leases;
 mod list;
-mod pulse;
 mod ring;
 mod signal;
 mod stream;
@@ -27,6 +27,7 @@ mod subscribers;
 mod tests;
 
 pub use frame::{ListedRevocation, RevocationData, RevocationShape, event};
+pub use freshness_fields::{FreshnessFields, HeartbeatFacts};
 pub(crate) use hub::node_of_subscriber;
 pub use hub::{FeedLimits, Hub, HubStats};
 pub use leases::{
@@ -34,7 +35,6 @@ pub use leases::{
     lease_ms,
 };
 pub use list::RevocationPage;
-pub use pulse::{HeartbeatFacts, Pulse};
 pub use signal::{Signals, Urgency};
 pub use stream::Stream;
 pub use subscribers::{AckError, StaleMode, SubscribeError, Subscription};

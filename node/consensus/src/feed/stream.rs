@@ -2,8 +2,8 @@
 
 use super::cursor::StreamCursor;
 use super::frame;
+use super::freshness_fields::FreshnessFields;
 use super::hub::{Hub, Look};
-use super::pulse::Pulse;
 use super::ring::{Place, RingItem};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
@@ -154,7 +154,7 @@ impl Stream {
         match self.hub.items_from(self.course.place, LOOK_ITEMS) {
             Look::Items(items) if items.is_empty() => return Refill::Nothing,
             Look::Items(items) => self.take(items),
-            Look::Overtaken(told, head) => self.catch_up(told, head),
+            Look::Overtaken(reported, head) => self.catch_up(reported, head),
         }
         self.me.read_up_to(self.course.place);
         Refill::Again
@@ -210,10 +210,10 @@ impl Stream {
             index,
             frame::heartbeat(
                 self.course.cluster,
-                &Pulse {
+                &FreshnessFields {
                     index,
                     fresh: false,
-                    ..self.hub.pulse()
+                    ..self.hub.freshness_fields()
                 },
             ),
         )
@@ -229,8 +229,8 @@ impl Stream {
     }
 
     /// Continues after the ring has dropped the next items; their revocations are in the state.
-    fn catch_up(&mut self, told: LogIndex, head: Place) {
-        self.course.backlog = (told > self.course.position).then_some(told);
+    fn catch_up(&mut self, reported: LogIndex, head: Place) {
+        self.course.backlog = (reported > self.course.position).then_some(reported);
         self.course.place = head;
         self.ready.push_back(frame::keys().with_id());
         // The dropped items may include the `confirm` frame. If there is a backlog, it is sent
@@ -251,11 +251,11 @@ impl Stream {
     }
 
     fn resync(&mut self) {
-        let (told, head) = self.hub.resync();
+        let (reported, head) = self.hub.resync();
         let cluster = self.course.cluster;
         self.course = StreamCursor {
             cluster,
-            position: told,
+            position: reported,
             backlog: None,
             place: head,
             lost: false,
@@ -263,7 +263,7 @@ impl Stream {
             confirm: self.hub.confirming(),
         };
         self.me.read_up_to(head);
-        self.ready.push_back(frame::resync(cluster, told));
+        self.ready.push_back(frame::resync(cluster, reported));
         // The skipped items may include `keys` and `confirm` frames.
         self.ready.push_back(frame::keys().with_id());
         self.tell_confirm();

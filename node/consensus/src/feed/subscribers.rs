@@ -210,11 +210,11 @@ pub enum AckError {
     #[error("this API key has no open stream with this subscriber id")]
     NotHere,
     /// The index was not published yet, so no subscriber can have applied it.
-    #[error("index {acked} was acknowledged, but {told} is the last published index")]
+    #[error("index {acked} was acknowledged, but {reported} is the last published index")]
     Ahead {
         /// The index in the acknowledgement.
         acked: u64,
         /// The last published index.
-        told: u64,
+        reported: u64,
     },
 }

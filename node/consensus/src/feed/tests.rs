@@ -10,8 +10,8 @@ use curfew_model::command::{
     RotateApiKey, Selector, Start,
 };
 use curfew_model::domain::{
-    ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Moment, Policy, Position, SecretHash,
-    SessionId, TokenHash,
+    ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Policy, Position, SecretHash, SessionId,
+    Timestamp, TokenHash,
 };
 use curfew_platform::clock::{Clock, ManualClock};
 use curfew_state::{State, StateWriter, View};
@@ -19,7 +19,7 @@ use futures::FutureExt as _;
 use proptest::prelude::*;
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
-const BEGINNING: Moment = Moment(1_767_261_600_000);
+const BEGINNING: Timestamp = Timestamp(1_767_261_600_000);
 /// The hash of the root key.
 const ROOT_KEY: SecretHash = SecretHash([0; 32]);
 const SETTINGS: FeedLimits = FeedLimits {
@@ -37,7 +37,7 @@ struct FeedNode {
     hub: Hub,
     clock: Clock,
     hands: ManualClock,
-    at: Moment,
+    at: Timestamp,
 }
 
 impl FeedNode {
@@ -80,7 +80,7 @@ impl FeedNode {
             keyring: Keyring::default(),
             root_key: ROOT_KEY,
         };
-        self.told(Command::Init(init));
+        self.reported(Command::Init(init));
     }
 
     /// Applies a command without publishing it, as between the two steps of the state machine.
@@ -92,13 +92,13 @@ impl FeedNode {
             drawn_at: self.at,
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         };
         let applied = state.apply(index, self.at, request);
         (index, applied.outcome, applied.events)
     }
 
-    fn told(&mut self, command: Command) -> LogIndex {
+    fn reported(&mut self, command: Command) -> LogIndex {
         let (index, _, events) = self.applied(command);
         self.hub.publish(index, &events);
         index
@@ -106,14 +106,14 @@ impl FeedNode {
 
     fn started(&mut self) -> SessionId {
         let session_id = session_of(self.view.read().last_applied() + 1);
-        self.told(start(session_id));
+        self.reported(start(session_id));
         session_id
     }
 
     /// Starts and revokes a session; returns the index of the revocation.
     fn revoked(&mut self) -> LogIndex {
         let session = self.started();
-        self.told(revoke(session))
+        self.reported(revoke(session))
     }
 
     fn beat(&self) {
@@ -131,7 +131,7 @@ impl FeedNode {
     fn trimmed(&mut self) {
         self.at = self.at.plus_ms(3_600_000);
         self.hands.advance_ms(3_600_000);
-        self.told(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+        self.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
         assert!(
             self.view.read().revocations_floor() > 0,
             "nothing was trimmed"
@@ -288,7 +288,7 @@ fn revocations(heard: &[ParsedFrame]) -> Vec<LogIndex> {
 fn stream_starts_with_hello_then_new_revocations() {
     let mut node = FeedNode::formed();
     node.revoked();
-    let told = node.hub.told();
+    let reported = node.hub.reported();
     node.beat();
     let subscription = Subscription {
         nonce: Some("n".into()),
@@ -297,7 +297,7 @@ fn stream_starts_with_hello_then_new_revocations() {
     let mut reader = FrameReader::new(node.hub.subscribe(subscription).unwrap());
     let hello = reader.now();
     assert_eq!(events(&hello), ["hello"]);
-    assert_eq!(hello[0].id, Some(told));
+    assert_eq!(hello[0].id, Some(reported));
     let data = &hello[0].data;
     assert_eq!(
         (
@@ -309,7 +309,7 @@ fn stream_starts_with_hello_then_new_revocations() {
     );
     assert_eq!(
         (data["index"].as_u64(), data["fresh"].as_bool()),
-        (Some(told), Some(true))
+        (Some(reported), Some(true))
     );
     let index = node.revoked();
     node.beat();
@@ -323,7 +323,7 @@ fn stream_starts_with_hello_then_new_revocations() {
 fn resuming_at_any_index_gives_exactly_the_rest() {
     let mut node = FeedNode::formed();
     let all: Vec<LogIndex> = (0..20).map(|_| node.revoked()).collect();
-    for after in 0..=node.hub.told() {
+    for after in 0..=node.hub.reported() {
         let rest: Vec<LogIndex> = all.iter().copied().filter(|index| *index > after).collect();
         let mut reader = node.follow(Some(after));
         let heard = reader.now();
@@ -348,7 +348,7 @@ fn hello_is_not_fresh_before_a_backlog() {
         (hello.data["fresh"].as_bool(), hello.data["index"].as_u64()),
         (Some(false), Some(first))
     );
-    let hello = node.follow(Some(node.hub.told())).now().remove(0);
+    let hello = node.follow(Some(node.hub.reported())).now().remove(0);
     assert_eq!(hello.data["fresh"].as_bool(), Some(true));
 }
 
@@ -383,7 +383,7 @@ fn accepting_verifier_needs_its_note_before_fresh() {
     let mut reader = follow(&node, 60);
     node.beat();
     assert_eq!(fresh(&mut reader), [Some(false), Some(false)]);
-    node.told(note(30));
+    node.reported(note(30));
     node.beat();
     assert_eq!(
         fresh(&mut reader),
@@ -447,7 +447,7 @@ fn old_or_foreign_position_gets_a_resync() {
     node.trimmed();
     let foreign = Position {
         cluster: ClusterId(9),
-        index: node.hub.told(),
+        index: node.hub.reported(),
     };
     for after in [
         Position {
@@ -456,7 +456,7 @@ fn old_or_foreign_position_gets_a_resync() {
         },
         foreign,
     ] {
-        let told = node.hub.told();
+        let reported = node.hub.reported();
         let mut reader = node.follow_at(Some(after));
         let heard = reader.now();
         assert_eq!(events(&heard), ["hello", "resync", "keys"]);
@@ -464,7 +464,7 @@ fn old_or_foreign_position_gets_a_resync() {
             heard[0].id, None,
             "a client cut off now must come back from where it was"
         );
-        assert_eq!(heard[1].data["position"], format!("7f3ac210.{told}"));
+        assert_eq!(heard[1].data["position"], format!("7f3ac210.{reported}"));
         let index = node.revoked();
         assert_eq!(revocations(&reader.now()), [index]);
     }
@@ -483,7 +483,7 @@ fn backlog_trimmed_while_reading_gets_a_resync() {
     }
     node.at = node.at.plus_ms(3_600_000);
     while node.view.read().has_expired_records(node.at) {
-        node.told(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+        node.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
     }
     assert!(events(&reader.now()).contains(&"resync"));
 }
@@ -491,7 +491,7 @@ fn backlog_trimmed_while_reading_gets_a_resync() {
 #[test]
 fn client_ahead_of_the_node_keeps_its_position() {
     let mut node = FeedNode::formed();
-    let ahead = node.hub.told() + 2;
+    let ahead = node.hub.reported() + 2;
     let mut reader = node.follow(Some(ahead));
     node.beat();
     let heard = reader.now();
@@ -521,7 +521,7 @@ fn client_ahead_of_the_node_keeps_its_position() {
 #[test]
 fn client_at_an_impossible_position_gets_a_resync() {
     let mut node = FeedNode::formed();
-    let mut reader = node.follow(Some(node.hub.told() + 10));
+    let mut reader = node.follow(Some(node.hub.reported() + 10));
     assert_eq!(events(&reader.now()), ["hello"]);
     reader.stream.lead_back();
     assert_eq!(events(&reader.now()), ["resync", "keys"]);
@@ -547,15 +547,15 @@ fn client_that_stays_ahead_gets_a_resync() {
     assert_eq!(events(&heard), ["heartbeat", "resync", "keys"]);
     assert_eq!(
         heard[1].data["position"],
-        format!("7f3ac210.{}", node.hub.told())
+        format!("7f3ac210.{}", node.hub.reported())
     );
 }
 
 #[test]
 fn slow_reader_misses_nothing_and_delays_no_other() {
     let mut node = FeedNode::formed();
-    let mut slow = node.follow(Some(node.hub.told()));
-    let mut quick = node.follow(Some(node.hub.told()));
+    let mut slow = node.follow(Some(node.hub.reported()));
+    let mut quick = node.follow(Some(node.hub.reported()));
     let all: Vec<LogIndex> = (0..3 * SETTINGS.subscriber_queue_max)
         .map(|_| {
             let index = node.revoked();
@@ -581,7 +581,7 @@ fn slow_reader_misses_nothing_and_delays_no_other() {
 #[test]
 fn slow_reader_after_a_trim_gets_a_resync() {
     let mut node = FeedNode::formed();
-    let mut reader = node.follow(Some(node.hub.told()));
+    let mut reader = node.follow(Some(node.hub.reported()));
     for _ in 0..SETTINGS.subscriber_queue_max + 1 {
         node.revoked();
     }
@@ -596,8 +596,8 @@ fn cut_off(others: impl FnOnce(&mut FeedNode)) -> (FeedNode, FrameReader) {
     ahead.revoked();
     let behind = FeedNode::formed();
     *behind.state.write() = ahead.view.read().clone();
-    behind.hub.installed(ahead.hub.told());
-    let mut reader = behind.follow(Some(behind.hub.told()));
+    behind.hub.installed(ahead.hub.reported());
+    let mut reader = behind.follow(Some(behind.hub.reported()));
     reader.now();
     others(&mut ahead);
     *behind.state.write() = ahead.view.read().clone();
@@ -608,7 +608,7 @@ fn cut_off(others: impl FnOnce(&mut FeedNode)) -> (FeedNode, FrameReader) {
         ["heartbeat"],
         "nothing is installed yet as far as the hub knows"
     );
-    behind.hub.installed(ahead.hub.told());
+    behind.hub.installed(ahead.hub.reported());
     behind.beat();
     (behind, reader)
 }
@@ -620,7 +620,10 @@ fn streams_catch_up_after_a_snapshot_before_heartbeats() {
     let heard = reader.now();
     assert_eq!(revocations(&heard), missed);
     assert_eq!(events(&heard)[missed.len()..], ["keys", "heartbeat"]);
-    assert_eq!(heard.last().and_then(|last| last.id), Some(node.hub.told()));
+    assert_eq!(
+        heard.last().and_then(|last| last.id),
+        Some(node.hub.reported())
+    );
 }
 
 #[test]
@@ -633,7 +636,7 @@ fn snapshot_without_missed_revocations_causes_a_resync() {
     assert_eq!(events(&heard)[0], "resync");
     assert_eq!(
         heard[0].data["position"],
-        format!("7f3ac210.{}", node.hub.told())
+        format!("7f3ac210.{}", node.hub.reported())
     );
 }
 
@@ -645,8 +648,8 @@ fn clock_set_back_causes_a_resync() {
     node.revoked();
     live.now();
     let position = live.last_id;
-    let right = Moment(BEGINNING.0 - 86_400_000);
-    let recovered = node.told(Command::RecoverClock(curfew_model::command::RecoverClock {
+    let right = Timestamp(BEGINNING.0 - 86_400_000);
+    let recovered = node.reported(Command::RecoverClock(curfew_model::command::RecoverClock {
         to: right,
         keyring: Keyring::default(),
     }));
@@ -657,7 +660,11 @@ fn clock_set_back_causes_a_resync() {
     // This heartbeat still contains the wrong, later time.
     node.beat();
     let list = node.hub.list(None, 10, true, None).unwrap();
-    assert!(list.pulse.now.0 < BEGINNING, "{:?}", list.pulse);
+    assert!(
+        list.freshness_fields.now.0 < BEGINNING,
+        "{:?}",
+        list.freshness_fields
+    );
     assert!(
         list.revocations.len() > 1,
         "what must be known is not left out"
@@ -679,7 +686,7 @@ fn replayed_log_publishes_only_new_entries() {
     let mut reader = FrameReader::new(restarted.subscribe(asked(None)).unwrap());
     restarted.publish(index, &said);
     assert_eq!(events(&reader.now()), ["hello"]);
-    assert_eq!(restarted.told(), index);
+    assert_eq!(restarted.reported(), index);
 }
 
 #[test]
@@ -717,7 +724,7 @@ fn acknowledgement_needs_the_key_of_the_stream() {
             ..asked(None)
         })
         .unwrap();
-    let (id, told) = (stream.subscriber().to_owned(), node.hub.told());
+    let (id, reported) = (stream.subscriber().to_owned(), node.hub.reported());
     let before = node.hub.stats();
     assert_eq!(
         (before.verifiers, before.unbounded, before.ack_lag_max),
@@ -726,16 +733,19 @@ fn acknowledgement_needs_the_key_of_the_stream() {
     assert_eq!(node.hub.ack(&id, "other", 1, 0), Err(AckError::NotHere));
     assert_eq!(node.hub.ack("nobody", "app", 1, 0), Err(AckError::NotHere));
     assert_eq!(
-        node.hub.ack(&id, "app", told + 1, 0),
+        node.hub.ack(&id, "app", reported + 1, 0),
         Err(AckError::Ahead {
-            acked: told + 1,
-            told
+            acked: reported + 1,
+            reported
         })
     );
-    assert_eq!(node.hub.ack(&id, "app", told, 0), Ok(()));
+    assert_eq!(node.hub.ack(&id, "app", reported, 0), Ok(()));
     assert_eq!(node.hub.stats().ack_lag_max, 0);
     drop(stream);
-    assert_eq!(node.hub.ack(&id, "app", told, 0), Err(AckError::NotHere));
+    assert_eq!(
+        node.hub.ack(&id, "app", reported, 0),
+        Err(AckError::NotHere)
+    );
 }
 
 /// An API key that expires after an hour, and a stream opened with it.
@@ -749,7 +759,7 @@ fn with_api_key(node: &mut FeedNode) -> FrameReader {
         expires_at: Some(node.at.plus_ms(3_600_000)),
         by: "root".into(),
     };
-    node.told(Command::CreateApiKey(create));
+    node.reported(Command::CreateApiKey(create));
     let mut reader = FrameReader::new(
         node.hub
             .subscribe(Subscription {
@@ -777,7 +787,7 @@ fn revoked_or_rotated_key_ends_its_streams() {
     for ending in [revoke, rotate(0)] {
         let mut node = FeedNode::formed();
         let (mut other, mut reader) = (node.follow(None), with_api_key(&mut node));
-        node.told(ending);
+        node.reported(ending);
         assert!(reader.is_over(), "at once, without waiting for a heartbeat");
         assert!(!other.is_over(), "the root key goes on");
         drop(reader);
@@ -789,7 +799,7 @@ fn revoked_or_rotated_key_ends_its_streams() {
 fn expired_key_and_overlap_end_their_streams() {
     let mut node = FeedNode::formed();
     let mut reader = with_api_key(&mut node);
-    node.told(Command::RotateApiKey(RotateApiKey {
+    node.reported(Command::RotateApiKey(RotateApiKey {
         id: ApiKeyId([1; 12]),
         hash: SecretHash([2; 32]),
         overlap_ms: 60_000,
@@ -869,10 +879,10 @@ fn list_pages_contain_all_needed_revocations() {
             page.position,
             Position {
                 cluster: CLUSTER,
-                index: node.hub.told()
+                index: node.hub.reported()
             }
         );
-        assert!(page.pulse.fresh);
+        assert!(page.freshness_fields.fresh);
         listed.extend(page.revocations.iter().map(ListedRevocation::index));
         pages += 1;
         let Some(next) = page.next_after else { break };
@@ -1019,10 +1029,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn no_revocation_is_missed_repeated_or_reordered(story in prop::collection::vec(happens(), 1..80)) {
+    fn no_revocation_is_missed_repeated_or_reordered(scenario in prop::collection::vec(happens(), 1..80)) {
         let mut node = FeedNode::with(FeedLimits { subscriber_queue_max: 4, ..SETTINGS });
         let (mut all, mut witnesses) = (Vec::new(), Vec::<Witness>::new());
-        for event in story {
+        for event in scenario {
             match event {
                 Happens::Revoked => all.push(node.revoked()),
                 Happens::Started => _ = node.started(),
@@ -1037,10 +1047,10 @@ proptest! {
                 }
                 Happens::Trimmed => {
                     node.at = node.at.plus_ms(3_600_000);
-                    node.told(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+                    node.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
                 }
                 Happens::Follows(back) => {
-                    let since = node.hub.told().saturating_sub(u64::from(back));
+                    let since = node.hub.reported().saturating_sub(u64::from(back));
                     witnesses.push(Witness { reader: node.follow(Some(since)), since, heard: Vec::new() });
                 }
                 Happens::Reads(who, frames) => {
@@ -1058,7 +1068,7 @@ proptest! {
         for witness in &mut witnesses {
             while witness.read(&all) {}
             prop_assert_eq!(&witness.heard, &due(&all, witness.since, LogIndex::MAX));
-            prop_assert_eq!(witness.reader.last_id, node.hub.told(), "the last heartbeat has come");
+            prop_assert_eq!(witness.reader.last_id, node.hub.reported(), "the last heartbeat has come");
         }
     }
 }

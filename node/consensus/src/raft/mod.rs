@@ -47,5 +47,7 @@ pub use peers::join::invitation_code::{
 pub use peers::join::{Admitted, JoinError, NewNode, join};
 pub use peers::local::{Advertised, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
-pub use peers::wire::{BackupStatus, MemberHealth, PartsStatus, Provision, RedisEndpoint};
+pub use peers::wire::{
+    BackupStatus, MemberHealth, PartsStatus, ProductionReadiness, RedisEndpoint,
+};
 pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, Inherited, SentinelEndpoint};

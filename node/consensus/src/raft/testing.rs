@@ -20,7 +20,7 @@ use curfew_model::command::{
 use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
 use curfew_platform::clock::wait::Deadline;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::{RealSync, Store, Syncer, is_in_use};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -253,7 +253,7 @@ impl TestNode {
             ..home.settings()
         };
         let opened =
-            Store::open_with(&store, dice::store_uuid(), plan.syncer).expect("a sound store");
+            Store::open_with(&store, random::store_uuid(), plan.syncer).expect("a sound store");
         let recovered = recover(&opened).expect("a sound state");
         let clock = plan.clock;
         let secret =
@@ -389,7 +389,7 @@ impl TestNode {
         };
         let proposal = self
             .cluster
-            .propose_until(deadline, dice::command_id(), command, None);
+            .propose_until(deadline, random::command_id(), command, None);
         proposal.await.map(|done| done.outcome)
     }
 
@@ -446,8 +446,8 @@ impl TestNode {
 /// The command that starts a session with this data.
 pub(crate) fn new_session(data: Option<Blob>) -> Command {
     Command::Start(Start {
-        session_id: dice::session_id(),
-        token: TokenHash(dice::bytes()),
+        session_id: random::session_id(),
+        token: TokenHash(random::bytes()),
         user_id: Some("ada".into()),
         client_id: "tests".into(),
         ttl_ms: None,
@@ -488,7 +488,7 @@ where
 pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
     let code = member
         .cluster
-        .invitation_code(dice::invitation_id(), dice::bytes())
+        .invitation_code(random::invitation_id(), random::bytes())
         .expect("the cluster has formed");
     let create = CreateInvitation {
         id: code.id,
@@ -508,7 +508,7 @@ pub(crate) fn new_node() -> (NewNode, TcpListener) {
     (
         NewNode {
             key: NodeKey::generate(),
-            store_uuid: dice::store_uuid(),
+            store_uuid: random::store_uuid(),
             peer,
             api: "127.0.0.1:7400".to_owned(),
         },
@@ -529,7 +529,8 @@ fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -
             return Err("the test has not begun".to_owned());
         }
         let policy = Policy::default();
-        let keyring = tokens::first_keyring(&ring, now, &policy, [dice::bytes(), dice::bytes()]);
+        let keyring =
+            tokens::first_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
         let (issuer, default_audience) = ("http://127.0.0.1".to_owned(), "tests".to_owned());
         Ok(Init {
             cluster_id,

@@ -5,14 +5,16 @@ use super::{Expect, Mint, SigningKeys, first_keyring};
 use crate::secret::{ClusterSecret, SecretRing};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_model::domain::{Alg, Factor, Keyring, Moment, Policy, Session, SessionId, TokenHash};
-use curfew_platform::dice;
+use curfew_model::domain::{
+    Alg, Factor, Keyring, Policy, Session, SessionId, Timestamp, TokenHash,
+};
+use curfew_platform::random;
 use std::sync::OnceLock;
 
 pub(super) const ISSUER: &str = "https://sessions.example.com";
 pub(super) const AUDIENCE: &str = "billing";
 /// 2026-01-01T10:00:00.500Z. The half second makes rounding visible.
-pub(super) const NOW: Moment = Moment(1_767_261_600_500);
+pub(super) const NOW: Timestamp = Timestamp(1_767_261_600_500);
 pub(super) const NOW_SECONDS: u64 = 1_767_261_600;
 
 pub(super) fn ring() -> SecretRing {
@@ -24,7 +26,7 @@ pub(super) fn keyring() -> Keyring {
         &ring(),
         NOW,
         &Policy::default(),
-        [dice::bytes(), dice::bytes()],
+        [random::bytes(), random::bytes()],
     )
 }
 
@@ -40,7 +42,8 @@ pub(super) fn keyring_of(alg: Alg) -> &'static Keyring {
         jwt_alg: alg,
         ..Policy::default()
     };
-    MADE[at].get_or_init(|| first_keyring(&ring(), NOW, &policy, [dice::bytes(), dice::bytes()]))
+    MADE[at]
+        .get_or_init(|| first_keyring(&ring(), NOW, &policy, [random::bytes(), random::bytes()]))
 }
 
 /// The opened keyring for one algorithm.
@@ -71,7 +74,7 @@ pub(super) fn session() -> Session {
     }
 }
 
-pub(super) fn factor(method: &str, at: Moment) -> Factor {
+pub(super) fn factor(method: &str, at: Timestamp) -> Factor {
     Factor {
         method: method.to_owned(),
         at,

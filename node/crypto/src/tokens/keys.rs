@@ -342,7 +342,7 @@ mod tests {
     use crate::secret::ClusterSecret;
     use crate::tokens::fixtures::{NOW, keyring, keyring_of, keys_of, ring};
     use crate::tokens::make_key;
-    use curfew_platform::dice;
+    use curfew_platform::random;
     use serde_json::{Value, json};
 
     #[test]
@@ -385,7 +385,7 @@ mod tests {
                 &ring(),
                 NOW,
                 SigningKeyState::Verifying(()),
-                dice::bytes(),
+                random::bytes(),
                 Alg::Es256(()),
             )
         }));
@@ -610,7 +610,7 @@ mod tests {
                 .into_iter()
                 .chain([b"no PKCS#8".to_vec(), Vec::new()])
             {
-                keyring.keys[0].wrapped = ring().wrap(&kid, &wrong, dice::bytes());
+                keyring.keys[0].wrapped = ring().wrap(&kid, &wrong, random::bytes());
                 assert_eq!(
                     SigningKeys::open(&keyring, &ring()).err(),
                     Some(SigningKeyError::Pair(kid.clone()))

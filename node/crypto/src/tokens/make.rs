@@ -7,7 +7,7 @@ use aws_lc_rs::rsa::{self, KeySize};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _,
 };
-use curfew_model::domain::{Alg, Keyring, Moment, Policy, SigningKeyRecord, SigningKeyState};
+use curfew_model::domain::{Alg, Keyring, Policy, SigningKeyRecord, SigningKeyState, Timestamp};
 
 /// Makes a key pair. Its kid is the RFC 7638 thumbprint of the public key. The private key is
 /// encrypted under the first cluster secret. `nonce` must be new random bytes for each key.
@@ -23,7 +23,7 @@ use curfew_model::domain::{Alg, Keyring, Moment, Policy, SigningKeyRecord, Signi
 #[must_use]
 pub fn make_key(
     ring: &SecretRing,
-    now: Moment,
+    now: Timestamp,
     state: SigningKeyState,
     nonce: [u8; 12],
     alg: Alg,
@@ -64,7 +64,7 @@ pub fn make_key(
 #[must_use]
 pub fn first_keyring(
     ring: &SecretRing,
-    now: Moment,
+    now: Timestamp,
     policy: &Policy,
     nonces: [[u8; 12]; 2],
 ) -> Keyring {

@@ -5,7 +5,7 @@ use super::keys::signature_chars;
 use super::{SigningKeys, VerifiedJwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_model::domain::{Acr, Alg, Moment, Policy, Session};
+use curfew_model::domain::{Acr, Alg, Policy, Session, Timestamp};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, JsonError};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -79,7 +79,7 @@ pub struct Mint<'a> {
     /// Determines the JWT's TTL and the factors required for each assurance level.
     pub policy: &'a Policy,
     /// The current cluster time.
-    pub now: Moment,
+    pub now: Timestamp,
     /// Random bytes for the `jti` claim, unique to each JWT.
     pub jti: [u8; 16],
 }
@@ -99,9 +99,9 @@ pub struct Minted {
     /// The encoded JWT.
     pub jwt: Arc<str>,
     /// The `iat` claim.
-    pub issued_at: Moment,
+    pub issued_at: Timestamp,
     /// The `exp` claim.
-    pub expires_at: Moment,
+    pub expires_at: Timestamp,
     /// The ID of the key that signed it.
     pub kid: Arc<str>,
     /// The version of the session record that it was minted from.
@@ -116,13 +116,13 @@ impl Minted {
     /// earlier version lacks the latest changes, and one from a later version exposes changes that
     /// the caller has not seen.
     #[must_use]
-    pub fn serves(&self, session: &Session, signing_kid: &str, now: Moment) -> bool {
+    pub fn serves(&self, session: &Session, signing_kid: &str, now: Timestamp) -> bool {
         now < self.serves_until() && &*self.kid == signing_kid && self.version == session.version
     }
 
     /// The time at which half of the JWT's lifetime has elapsed.
     #[must_use]
-    pub fn serves_until(&self) -> Moment {
+    pub fn serves_until(&self) -> Timestamp {
         self.issued_at
             .plus_ms(self.expires_at.ms_since(self.issued_at) / 2)
     }
@@ -316,8 +316,8 @@ fn backdate_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.leeway_seconds.min(ttl_seconds(mint) / 4)
 }
 
-fn moment_of(seconds: u64) -> Moment {
-    Moment(0).plus_ms(seconds.saturating_mul(1000))
+fn moment_of(seconds: u64) -> Timestamp {
+    Timestamp(0).plus_ms(seconds.saturating_mul(1000))
 }
 
 /// The claims, in serialization order.
@@ -397,7 +397,7 @@ fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
 
 /// The time of the most recent authentication factor, or the session's creation time if it has no
 /// factors.
-fn auth_time(session: &Session) -> Moment {
+fn auth_time(session: &Session) -> Timestamp {
     session
         .factors
         .iter()
@@ -518,9 +518,9 @@ mod tests {
         let keys = keys();
         let session = Session {
             factors: vec![
-                factor("pwd", Moment(NOW.0 - 7_500)),
-                factor("otp", Moment(NOW.0 - 9_000)),
-                factor("pwd", Moment(NOW.0 - 60_000)),
+                factor("pwd", Timestamp(NOW.0 - 7_500)),
+                factor("otp", Timestamp(NOW.0 - 9_000)),
+                factor("pwd", Timestamp(NOW.0 - 60_000)),
             ],
             claims: r#"{"role":"admin","teams":["a","b"]}"#.to_owned(),
             version: 3,
@@ -540,8 +540,8 @@ mod tests {
         assert_eq!(
             (minted.issued_at, minted.expires_at),
             (
-                Moment((NOW_SECONDS - 5) * 1000),
-                Moment((NOW_SECONDS + 295) * 1000)
+                Timestamp((NOW_SECONDS - 5) * 1000),
+                Timestamp((NOW_SECONDS + 295) * 1000)
             )
         );
         assert_eq!(
@@ -625,7 +625,7 @@ mod tests {
             let minted = keys.mint(mint(&session(), &policy)).unwrap();
             assert_eq!(
                 minted.issued_at,
-                Moment((NOW_SECONDS - back) * 1000),
+                Timestamp((NOW_SECONDS - back) * 1000),
                 "{leeway_seconds} {jwt_ttl_seconds}"
             );
             assert_eq!(
@@ -665,7 +665,7 @@ mod tests {
             let minted = keys.mint(mint(&session, &policy)).unwrap();
             assert_eq!(
                 minted.expires_at,
-                Moment((NOW_SECONDS + life_seconds) * 1000),
+                Timestamp((NOW_SECONDS + life_seconds) * 1000),
                 "{left_ms}"
             );
             assert!(minted.expires_at <= session.expires_at);
@@ -674,7 +674,7 @@ mod tests {
             let minted = keys.mint(mint(&ends(left_ms), &policy)).unwrap();
             assert_eq!(
                 minted.expires_at,
-                Moment((NOW_SECONDS + 1) * 1000),
+                Timestamp((NOW_SECONDS + 1) * 1000),
                 "{left_ms}: the second in which it expires"
             );
         }
@@ -683,7 +683,7 @@ mod tests {
             MintError::Expired
         );
         let past = Session {
-            expires_at: Moment(0),
+            expires_at: Timestamp(0),
             ..session()
         };
         assert_eq!(
@@ -802,7 +802,7 @@ mod tests {
                 client_id: text.clone(),
                 audience: vec![text.clone(); 16],
                 factors: (1..=16)
-                    .map(|more| factor(&"\0".repeat(len + more), Moment(u64::MAX)))
+                    .map(|more| factor(&"\0".repeat(len + more), Timestamp(u64::MAX)))
                     .collect(),
                 rev: u64::MAX,
                 changed_at: u64::MAX,

@@ -259,7 +259,7 @@ mod tests {
         NOW, NOW_SECONDS, claims, expect, header, keyring, keys, mint, object, ring, session, sign,
         with,
     };
-    use curfew_model::domain::{Factor, JwtTyp, Moment, Policy, Session, TokenHash};
+    use curfew_model::domain::{Factor, JwtTyp, Policy, Session, Timestamp, TokenHash};
     use curfew_verifier::jwt::AllClaims;
     use curfew_verifier::jwt::INTEGER_MAX;
     use curfew_verifier::jwt::JwsError;
@@ -550,7 +550,7 @@ mod tests {
                     .into_iter()
                     .map(|(method, at)| Factor {
                         method,
-                        at: Moment(at),
+                        at: Timestamp(at),
                     })
                     .collect(),
                 claims: serde_json::to_string(&own).unwrap(),
@@ -569,7 +569,7 @@ mod tests {
                 let verified = keys.verify(&minted.jwt, Expect { audience, leeway_seconds, ..expect() }).unwrap();
                 prop_assert_eq!((verified.sid(), verified.rev, &*verified.user_id), (session.id, session.rev, session.user()));
                 prop_assert!(verified.audience.iter().eq(&session.audience));
-                prop_assert_eq!((Moment(verified.issued_at * 1000), Moment(verified.expires_at * 1000)), (minted.issued_at, minted.expires_at));
+                prop_assert_eq!((Timestamp(verified.issued_at * 1000), Timestamp(verified.expires_at * 1000)), (minted.issued_at, minted.expires_at));
                 prop_assert!(minted.expires_at <= session.expires_at);
             }
         }

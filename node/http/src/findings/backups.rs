@@ -3,12 +3,12 @@
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, SET_BACKUP};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 
 /// The maximum age of a backup, in milliseconds. Matches the `CurfewBackupMissing` alert.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// A backup on a longer schedule may be 5 % late: the milliseconds for each second of the schedule.
-const PATIENCE_MS: u64 = 1_050;
+const TIMEOUT_MS: u64 = 1_050;
 /// The maximum lag of the revocation log, in milliseconds. A node writes a log file every 4
 /// seconds.
 const LAG_MAX_MS: u64 = 15_000;
@@ -17,7 +17,7 @@ const MAKE_ONE: &str =
 
 pub(super) struct Backups<'a> {
     pub(super) members: &'a [MemberStatus],
-    pub(super) now: Moment,
+    pub(super) now: Timestamp,
 }
 
 impl Backups<'_> {
@@ -39,7 +39,7 @@ impl Backups<'_> {
                 }));
             Some(finding.step(MAKE_ONE))
         });
-        let is_late = |at: &Moment| self.every_seconds().is_some() && self.is_old(*at);
+        let is_late = |at: &Timestamp| self.every_seconds().is_some() && self.is_old(*at);
         let late = self.newest().filter(is_late).map(|at| {
             Check::BackupLate
                 .found(
@@ -116,7 +116,7 @@ impl Backups<'_> {
         self.members.iter().filter_map(|it| it.backups.as_ref())
     }
 
-    fn newest(&self) -> Option<Moment> {
+    fn newest(&self) -> Option<Timestamp> {
         self.all().filter_map(|it| it.last_at).max()
     }
 
@@ -124,11 +124,8 @@ impl Backups<'_> {
         self.all().filter_map(|it| it.every_seconds).min()
     }
 
-    fn is_old(&self, at: Moment) -> bool {
-        let scheduled_ms = self
-            .every_seconds()
-            .unwrap_or(0)
-            .saturating_mul(PATIENCE_MS);
+    fn is_old(&self, at: Timestamp) -> bool {
+        let scheduled_ms = self.every_seconds().unwrap_or(0).saturating_mul(TIMEOUT_MS);
         self.now.ms_since(at) > AGE_MAX_MS.max(scheduled_ms)
     }
 }

@@ -3,7 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::listed;
 use curfew_connection::certificate::EXPIRES_SOON_MS;
-use curfew_model::domain::{Moment, NodeId, Validity};
+use curfew_model::domain::{NodeId, Timestamp, Validity};
 use std::collections::BTreeMap;
 
 /// Warnings begin only in this last part of the lifetime. A certificate that renews itself has been
@@ -17,12 +17,12 @@ const WHEN_ISSUED: &str = "the node issues one once its cluster has a leader and
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Doubt {
     Missing,
-    Expired(Moment),
-    NotYetValid(Moment),
-    Expires(Moment),
+    Expired(Timestamp),
+    NotYetValid(Timestamp),
+    Expires(Timestamp),
 }
 
-fn doubt(validity: Option<Validity>, now: Moment) -> Option<Doubt> {
+fn doubt(validity: Option<Validity>, now: Timestamp) -> Option<Doubt> {
     let Some(Validity { from, until }) = validity else {
         return Some(Doubt::Missing);
     };
@@ -41,7 +41,7 @@ fn doubt(validity: Option<Validity>, now: Moment) -> Option<Doubt> {
 /// expired.
 pub(crate) fn why_unusable(
     certificates: &BTreeMap<String, Option<Validity>>,
-    now: Moment,
+    now: Timestamp,
 ) -> Option<String> {
     certificates
         .iter()
@@ -59,7 +59,7 @@ pub(crate) fn why_unusable(
 pub(super) fn check_certificates(
     id: NodeId,
     certificates: &BTreeMap<String, Option<Validity>>,
-    now: Moment,
+    now: Timestamp,
 ) -> Vec<Finding> {
     let mut doubts: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
     for (listener, validity) in certificates {

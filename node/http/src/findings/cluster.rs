@@ -6,7 +6,7 @@ use super::check::{Check, Finding};
 use super::refusals::refusals;
 use super::words::{SEE_STATUS, count, nodes_with, since};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
-use curfew_model::domain::{Moment, NodeId, NodeTiming};
+use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 
 /// With fewer voters, no node may fail.
 const VOTERS_MIN: usize = 3;
@@ -18,7 +18,7 @@ pub(crate) struct CheckedCluster<'a> {
     /// Why this node has stopped serving. It then knows nothing about the members.
     pub(crate) stopped: Option<&'a str>,
     pub(crate) timing: NodeTiming,
-    pub(crate) now: Moment,
+    pub(crate) now: Timestamp,
     /// Whether findings may include peer addresses and the messages reported by members, which
     /// mention files and cluster secrets.
     pub(crate) has_details: bool,
@@ -124,7 +124,7 @@ impl CheckedCluster<'_> {
         let id = self.status.node_id;
         let staleness_ms = self.status.node.freshness.staleness_ms;
         // `u64::MAX`: the node has not been fresh since it started.
-        let began = self.now.0.checked_sub(staleness_ms).map(Moment);
+        let began = self.now.0.checked_sub(staleness_ms).map(Timestamp);
         let silent = nodes_with(&self.ids(|it| !answers(it)), "is", "are").to_lowercase();
         let effect = "The node can't reach a quorum, so it can't accept logins or validate \
                       sessions. Logins continue to work elsewhere only if a majority of the nodes \

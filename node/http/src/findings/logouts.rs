@@ -5,7 +5,7 @@ use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, count};
 use curfew_consensus::raft::{MemberStatus, is_loopback};
 use curfew_model::domain::{
-    Attempts, Moment, NodeId, RefusalKind, RefusedCommands, Webhook, WebhookPause,
+    Attempts, NodeId, RefusalKind, RefusedCommands, Timestamp, Webhook, WebhookPause,
 };
 use curfew_service::provider::link::UnlinkedToken;
 use curfew_state::{AddedProvider, State};
@@ -21,7 +21,7 @@ const STAYS_IN: &str = "A user who logs out at the provider may stay logged in."
 pub(crate) struct CheckedLogouts<'a> {
     pub(crate) state: &'a State,
     pub(crate) members: &'a [MemberStatus],
-    pub(crate) now: Moment,
+    pub(crate) now: Timestamp,
     /// Whether the caller may see all providers and webhooks, and their errors.
     pub(crate) has_details: bool,
     /// The application whose providers a caller without details sees.

@@ -2,7 +2,7 @@
 
 use super::check::{Check, Finding};
 use super::words::{SET_BACKUP, nodes_with};
-use curfew_consensus::raft::{MemberStatus, Provision};
+use curfew_consensus::raft::{MemberStatus, ProductionReadiness};
 use curfew_model::domain::NodeId;
 
 /// The formula of docs/reference/benchmarks.md: what a node needs besides twice its rows, and for each session.
@@ -135,13 +135,13 @@ impl Production<'_> {
         ))
     }
 
-    fn provisions(&self) -> impl Iterator<Item = (NodeId, &Provision)> {
+    fn provisions(&self) -> impl Iterator<Item = (NodeId, &ProductionReadiness)> {
         let members = self.members.iter();
         members.filter_map(|it| Some((it.node_id, it.health.as_ref()?.provision.as_ref()?)))
     }
 
     /// `None` if there is no such member.
-    fn ids(&self, is_meant: impl Fn(&Provision) -> bool) -> Option<Vec<NodeId>> {
+    fn ids(&self, is_meant: impl Fn(&ProductionReadiness) -> bool) -> Option<Vec<NodeId>> {
         let meant = self.provisions().filter(|(_, it)| is_meant(it));
         Some(meant.map(|(id, _)| id).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
     }

@@ -4,9 +4,9 @@ use super::cluster::CheckedCluster;
 use super::production::Production;
 use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, PartsStatus,
-    Provision, Role,
+    ProductionReadiness, Role,
 };
-use curfew_model::domain::{ClusterId, Moment, NodeTiming, Validity};
+use curfew_model::domain::{ClusterId, NodeTiming, Timestamp, Validity};
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -79,7 +79,7 @@ fn checked_cluster(status: &ClusterStatus) -> CheckedCluster<'_> {
             feed_heartbeat_ms: 250,
             leader_change_ms: 700,
         },
-        now: Moment(NOW),
+        now: Timestamp(NOW),
         stopped: None,
         has_details: true,
         application: None,
@@ -108,7 +108,7 @@ fn names(findings: &[Finding]) -> Vec<&str> {
 fn kill(status: &mut ClusterStatus, id: usize) {
     status.failure_tolerance = Some(0);
     let member = &mut status.members[id - 1];
-    (member.reachable, member.unreachable_since) = (Some(false), Some(Moment(NOW)));
+    (member.reachable, member.unreachable_since) = (Some(false), Some(Timestamp(NOW)));
     (member.fresh, member.backups, member.health) = (None, None, None);
 }
 
@@ -123,16 +123,16 @@ fn fail(status: &mut ClusterStatus, id: usize, condition: &str, why: &str) {
 
 fn valid(from: u64, until: u64) -> Option<Validity> {
     Some(Validity {
-        from: Some(Moment(from)),
-        until: Some(Moment(until)),
+        from: Some(Timestamp(from)),
+        until: Some(Timestamp(until)),
     })
 }
 
 fn backups(every_seconds: Option<u64>, last: u64, failed: Option<u64>) -> Option<BackupStatus> {
     Some(BackupStatus {
         every_seconds,
-        last_at: Some(Moment(last)),
-        failed_at: failed.map(Moment),
+        last_at: Some(Timestamp(last)),
+        failed_at: failed.map(Timestamp),
         failure: failed.map(|_| "/mnt/backups is gone".to_owned()),
     })
 }
@@ -318,9 +318,9 @@ fn certificates_are_judged_by_their_lifetime() {
 fn only_certificates_for_applications_decide_readiness() {
     let is_unusable = |listener: &str, until| {
         let certificates = [(listener.to_owned(), valid(0, until))].into();
-        why_unusable(&certificates, Moment(NOW)).is_some()
+        why_unusable(&certificates, Timestamp(NOW)).is_some()
     };
-    assert!(why_unusable(&[("api".to_owned(), None)].into(), Moment(NOW)).is_some());
+    assert!(why_unusable(&[("api".to_owned(), None)].into(), Timestamp(NOW)).is_some());
     assert!(is_unusable("api", NOW) && is_unusable("redis", NOW));
     assert!(!is_unusable("admin", NOW) && !is_unusable("api", NOW + 1));
 }
@@ -424,15 +424,15 @@ fn far_voters_get_the_staleness_that_they_need() {
     assert_eq!(names(&widened), ["healthy"]);
 }
 
-fn provided(change: impl FnOnce(&mut Provision)) -> ClusterStatus {
-    let mut provision = Provision {
+fn provided(change: impl FnOnce(&mut ProductionReadiness)) -> ClusterStatus {
+    let mut provision = ProductionReadiness {
         is_supervised: true,
         memory_bytes: Some(4_000_000_000),
         parts: Some(PartsStatus {
-            until: Moment(NOW),
+            until: Timestamp(NOW),
             ..PartsStatus::default()
         }),
-        ..Provision::default()
+        ..ProductionReadiness::default()
     };
     three(|status| {
         health(status, 1).provision = Some(provision.clone());
@@ -446,7 +446,7 @@ fn lag_and_gap_of_any_member_are_found() {
     let status = provided(|it| {
         let failure = Some("/mnt/backups is gone".to_owned());
         it.parts = Some(PartsStatus {
-            until: Moment(NOW - 16_000),
+            until: Timestamp(NOW - 16_000),
             has_gap: true,
             failure,
         });

@@ -1,6 +1,6 @@
 //! Shared phrases and formatting helpers for findings.
 
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use std::fmt::Display;
 
 /// Replaces a message that the caller is not allowed to see.
@@ -33,6 +33,6 @@ pub(super) fn nodes_with(ids: &[impl Display], one: &str, several: &str) -> Stri
 }
 
 /// " since" and the moment, if that is known.
-pub(super) fn since(moment: Option<Moment>) -> String {
+pub(super) fn since(moment: Option<Timestamp>) -> String {
     moment.map_or_else(String::new, |at| format!(" since {at}"))
 }

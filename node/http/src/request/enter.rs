@@ -17,7 +17,7 @@ use actix_web::http::{ConnectionType, Method};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use curfew_model::domain::AuditRecord;
 use curfew_platform::clock::BootTime;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::audit::open;
 use curfew_service::error::Problem;
 use curfew_telemetry::names;
@@ -262,7 +262,7 @@ impl RequestIds {
         let sent = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let request_id = sent(&REQUEST_ID_NAME)
             .filter(|id| is_request_id(id))
-            .map_or_else(dice::request_id, ToOwned::to_owned);
+            .map_or_else(random::request_id, ToOwned::to_owned);
         Self {
             request_id,
             trace_id: sent(&TRACEPARENT).and_then(trace_id).map(ToOwned::to_owned),

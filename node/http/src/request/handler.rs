@@ -6,7 +6,7 @@
 use super::call::{Call, HandlerResult};
 use super::{idempotency, position};
 use actix_web::HttpResponse;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
@@ -26,7 +26,7 @@ pub(crate) trait ReadRequest: Sized {
 
     /// Looks up the result in the state. A rejection that may be based on outdated state is
     /// reevaluated after a barrier.
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem>;
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem>;
 
     /// Builds the response.
     fn answer(&self, call: &Call, found: Self::Found) -> HandlerResult;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use curfew_crypto::tokens::Minted;
-use curfew_model::domain::{Keyring, Moment, PolicyInForce, Session, SessionId};
+use curfew_model::domain::{Keyring, PolicyInForce, Session, SessionId, Timestamp};
 use curfew_state::{SessionRow, State};
 use curfew_verifier::seen::{Kept, Seen};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) struct KeptResponse {
     row: SessionRow,
     terms: ResponseTerms,
     /// From this moment on, the response would differ.
-    until: Moment,
+    until: Timestamp,
 }
 
 /// What a response depends on besides its session and the time. Any change replaces one of these
@@ -50,7 +50,7 @@ pub(crate) struct ResponseTerms {
 pub(crate) struct NewResponse<'a> {
     pub(crate) credential: &'a str,
     /// Until when the credential is valid, if its session stays active.
-    pub(crate) until: Moment,
+    pub(crate) until: Timestamp,
     pub(crate) session: &'a Session,
     /// `None`: the visitor has not logged in.
     pub(crate) minted: Option<&'a Minted>,
@@ -88,7 +88,7 @@ impl KeptResponses {
         &self,
         state: &State,
         credential: &str,
-        now: Moment,
+        now: Timestamp,
     ) -> Option<Arc<KeptResponse>> {
         let good = |kept: &Seen<KeptResponse>| {
             kept.find(credential)?
@@ -100,7 +100,7 @@ impl KeptResponses {
     }
 
     /// Frees the outdated responses of one part. Otherwise memory would grow for hours, until all slots are full.
-    pub(crate) fn sweep(&self, part: usize, now: Moment) {
+    pub(crate) fn sweep(&self, part: usize, now: Timestamp) {
         for kept in [&self.used, &self.new] {
             kept.sweep_part(part, SWEEP_PARTS, now.unix_seconds());
         }
@@ -138,7 +138,7 @@ fn keep(
         .until
         .min(session.deadline().at)
         .min(noted_again)
-        .min(minted.map_or(Moment(u64::MAX), Minted::serves_until));
+        .min(minted.map_or(Timestamp(u64::MAX), Minted::serves_until));
     if body.len() + credential.len() > BYTES_MAX {
         return;
     }
@@ -160,7 +160,7 @@ fn keep(
 }
 
 impl KeptResponse {
-    fn is_good(&self, state: &State, now: Moment) -> bool {
+    fn is_good(&self, state: &State, now: Timestamp) -> bool {
         now < self.until && self.terms.are_current_in(state) && state.is_unchanged(&self.row)
     }
 }

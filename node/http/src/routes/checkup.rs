@@ -12,7 +12,7 @@ use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, Moment, NodeId};
+use curfew_model::domain::{ClusterId, NodeId, Timestamp};
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
@@ -28,7 +28,7 @@ pub struct Checkup {
     /// The node's cluster, or `null` if it has not joined one yet.
     pub cluster_id: Option<AsText<ClusterId>>,
     /// Cluster time.
-    pub now: AsText<Moment>,
+    pub now: AsText<Timestamp>,
     /// The cluster findings, most severe first. If the request has an API key, the other findings
     /// follow.
     pub findings: Vec<Finding>,
@@ -65,7 +65,7 @@ pub struct KeyFacts {
     /// The scopes that a new application's key would have but that this key lacks.
     pub lacks: Vec<String>,
     /// When the secret sent with this request expires.
-    pub expires_at: Option<AsText<Moment>>,
+    pub expires_at: Option<AsText<Timestamp>>,
     /// The `aud` claim, or `null` if the key does not belong to a registered application and can
     /// therefore choose the audience.
     pub audience: Option<String>,

@@ -8,7 +8,7 @@ use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS};
 use curfew_service::error::Problem;
 use curfew_service::jwt;
@@ -149,8 +149,8 @@ pub(crate) fn checked_cluster<'a>(
 
 /// The time by which a certificate or a backup is too old. The wall clock or cluster time can be in
 /// the future, and neither alone may take a node out of service.
-fn earliest_now(cluster: &Cluster) -> Moment {
-    cluster.now().min(Moment(cluster.clock().wall_ms()))
+fn earliest_now(cluster: &Cluster) -> Timestamp {
+    cluster.now().min(Timestamp(cluster.clock().wall_ms()))
 }
 
 /// The response of `/readyz`.

@@ -46,7 +46,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
          logins that replace a session, the CA, providers, webhooks",
     ),
     (
-        TICKETS_LEVEL,
+        SEQUENCE_IDS_LEVEL,
         "tickets of writes, the forecast for the disk of a member, refused writes that end no visitor, \
          plain values, hashes, logins that return, URLs of providers, headers of webhooks, the age of \
          audit entries, what a member has for production, early ends of stored sessions",
@@ -62,7 +62,7 @@ pub const RECEIPTS_LEVEL: u32 = 20;
 /// From this level on, the cluster keeps applications apart.
 pub const APPLICATIONS_LEVEL: u32 = 21;
 /// From this level on, each write has a ticket.
-pub const TICKETS_LEVEL: u32 = 22;
+pub const SEQUENCE_IDS_LEVEL: u32 = 22;
 /// From this level on, an application can have plain keys and hashes.
 pub const PLAIN_KEYS_LEVEL: u32 = 22;
 /// From this level on, the cluster knows how the logouts of a provider fare.

@@ -9,7 +9,7 @@ mod level;
 pub use level::LevelNumber;
 pub use level::{
     APPLICATIONS_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL,
-    PLAIN_KEYS_LEVEL, RECEIPTS_LEVEL, Since, TICKETS_LEVEL, WATCHED_LOGOUTS_LEVEL, needs,
+    PLAIN_KEYS_LEVEL, RECEIPTS_LEVEL, SEQUENCE_IDS_LEVEL, Since, WATCHED_LOGOUTS_LEVEL, needs,
 };
 pub(crate) use level::{SinceOr, TextSince};
 

@@ -18,10 +18,10 @@ pub use webhook::*;
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId, EncryptedKind, Factor,
-    Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, Moment, NodeId, OF_APPLICATION,
+    Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, NodeId, OF_APPLICATION,
     OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLogout, Receipt, RevocationEntry,
     SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord, StateLimit, StoreUuid,
-    TokenHash, WrappedSigningKey,
+    Timestamp, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -34,19 +34,19 @@ pub struct Request {
     pub id: CommandId,
     /// The cluster time at which `id` was drawn; `apply` refuses an id older than
     /// [`COMMAND_ID_LIFE_MS`].
-    pub drawn_at: Moment,
+    pub drawn_at: Timestamp,
     /// The command itself.
     pub command: Command,
     /// Identifies a write that the caller may send again; `None` without an `Idempotency-Key`.
     pub idempotency: Option<Idempotency>,
-    /// The same in all attempts of the write; `None` below [`crate::codec::TICKETS_LEVEL`].
+    /// The same in all attempts of the write; `None` below [`crate::codec::SEQUENCE_IDS_LEVEL`].
     #[serde(with = "Since::<22>")]
-    pub ticket: Option<Ticket>,
+    pub sequence_id: Option<WriteSequenceId>,
 }
 
 /// Names a write among those of one process. Only the first entry with a ticket is decided (G7).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Ticket {
+pub struct WriteSequenceId {
     /// The id that the process has drawn at its start.
     pub proposer: u64,
     /// The number of the write.
@@ -129,7 +129,7 @@ tagged! {
         30 => SetAuditEntriesMax(SetAuditEntriesMax),
         /// Revokes everything that an attacker could use with a copy of the data and the cluster
         /// secret.
-        31 => EndStolen(EndStolen),
+        31 => RevokeExposed(RevokeExposed),
         /// Bounds the bytes of all sessions. The number is how many a session may have on average.
         32 => BoundSessionBytes(u64),
         /// Atomically replaces the policy and the settings stored alongside it.
@@ -218,7 +218,7 @@ impl PeriodicTask {
             Command::FinalizeEndings(_) => &[Self::FinalizeEndings],
             Command::DeleteExpired(_) => &[Self::DeleteExpired, Self::RecordTime],
             Command::ContinueLogout(()) => &[Self::ContinueLogouts],
-            Command::Reread(_) | Command::MoveKeys(_) => &[Self::Walk],
+            Command::Reread(_) | Command::MoveKeys(_) => &[Self::Reindex],
             Command::NoteDelivery(_) => &[Self::SendWebhooks],
             Command::RotateSigningKey(_) => &[Self::RotateSigningKeys],
             Command::RetireSigningKeys(_) => &[Self::RetireSigningKeys],
@@ -386,14 +386,14 @@ pub struct Extend {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Touch {
     /// For each session, its `rev` and when it was seen.
-    pub seen: Vec<(LogIndex, Moment)>,
+    pub seen: Vec<(LogIndex, Timestamp)>,
 }
 
 /// Ends sessions whose deadline has passed. A session whose deadline has moved since is left alone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expire {
     /// For each session, its `rev` and the deadline that the proposer saw.
-    pub due: Vec<(LogIndex, Moment)>,
+    pub due: Vec<(LogIndex, Timestamp)>,
 }
 
 /// Ends sessions before their deadline.
@@ -418,7 +418,7 @@ tagged! {
         /// All sessions of a user.
         3 => User(UserSelector),
         /// All sessions that started before a moment. `apply` refuses a moment in the future.
-        4 => IssuedBefore(Moment),
+        4 => IssuedBefore(Timestamp),
         /// The sessions with these start indexes, at most [`LISTED_MAX`].
         5 => Listed(Vec<LogIndex>),
         /// The session with this id, if it has this version.
@@ -618,7 +618,7 @@ pub struct CreateApiKey {
     /// The hash of the key, which the proposer has drawn.
     pub hash: SecretHash,
     /// When the key expires, if it does.
-    pub expires_at: Option<Moment>,
+    pub expires_at: Option<Timestamp>,
     /// The name of the API key that creates it.
     pub by: String,
 }
@@ -635,7 +635,7 @@ impl CreateApiKey {
 
     /// Returns the key that an entry with this index and time creates.
     #[must_use]
-    pub fn made(self, index: LogIndex, at: Moment) -> ApiKey {
+    pub fn made(self, index: LogIndex, at: Timestamp) -> ApiKey {
         let Self {
             id,
             name,
@@ -679,7 +679,7 @@ impl RotateApiKey {
     /// previous one and stays valid for the overlap. A secret that was already the previous one
     /// ends at once.
     #[must_use]
-    pub fn rotated(&self, old: &ApiKey, at: Moment) -> ApiKey {
+    pub fn rotated(&self, old: &ApiKey, at: Timestamp) -> ApiKey {
         let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
             hash: old.hash,
             until: at.plus_ms(self.overlap_ms),
@@ -704,7 +704,7 @@ pub struct RevokeApiKey {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NoteApiKeys {
     /// For each key, its id and when it was used.
-    pub used: Vec<(ApiKeyId, Moment)>,
+    pub used: Vec<(ApiKeyId, Timestamp)>,
 }
 
 /// Records that verifiers of an API key may accept while they are not fresh. Idempotent: the
@@ -747,7 +747,7 @@ pub struct UseInvitation {
 pub struct RecoverClock {
     /// The right time. `apply` refuses it unless it is more than 5 seconds before the time of the
     /// last entry.
-    pub to: Moment,
+    pub to: Timestamp,
     /// The new keys.
     pub keyring: Keyring,
 }
@@ -756,7 +756,7 @@ pub struct RecoverClock {
 /// compromised: every signing key, every invitation, every remembered secret, and the root key. It
 /// also revokes all sessions and the secrets of all API keys, unless the operator keeps them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct EndStolen {
+pub struct RevokeExposed {
     /// The id of the new cluster secret. `apply` does nothing if this was already done for that
     /// secret.
     pub secret_id: [u8; 8],
@@ -865,7 +865,7 @@ tagged! {
         /// generation.
         10 => KeyringChanged(u64),
         /// The next key may sign only from this moment on, unless the rotation is forced.
-        11 => NextKeyTooYoung(Moment),
+        11 => NextKeyTooYoung(Timestamp),
         /// The keyring has no key with this kid.
         12 => UnknownSigningKey(()),
         /// The policy is not at the expected version. Holds the current version.
@@ -875,13 +875,13 @@ tagged! {
         /// Another API key has this name.
         15 => NameTaken(()),
         /// The requested moment is in the future. Holds the current cluster time.
-        16 => InFuture(Moment),
+        16 => InFuture(Timestamp),
         /// The same `Idempotency-Key` was used with another request body.
         17 => OtherBody(()),
         /// The state already holds the maximum number of idempotent writes.
         18 => TooManyIdempotentWrites(()),
         /// Cluster time is not ahead, so there is nothing to recover from. Holds the cluster time.
-        19 => ClockIsSound(Moment),
+        19 => ClockIsSound(Timestamp),
         /// The invitation does not exist.
         20 => UnknownInvitation(()),
         /// The invitation has expired, or the allowed number of nodes has used it.
@@ -895,7 +895,7 @@ tagged! {
         /// The application still has API keys.
         33 => ApplicationHasApiKeys(()),
         /// The cluster has forgotten the logouts since the import that last ran at this moment.
-        34 => ImportForgotten(Moment),
+        34 => ImportForgotten(Timestamp),
         /// The CAs are not those that the proposer saw.
         35 => CaChanged(()),
         /// No provider has this name.
@@ -913,7 +913,7 @@ tagged! {
         /// The application still has an identity provider, a webhook, or non-session keys.
         42 => ApplicationInUse(()),
         /// This attempt does nothing, and no later one will. An earlier attempt may have been decided.
-        43 => TicketClosed(()),
+        43 => SequenceIdClosed(()),
         /// Nothing can be added to the plain value.
         44 => NoCounter(CounterFault),
     }
@@ -941,5 +941,5 @@ pub enum Event {
     /// An API key was revoked, or one of its earlier secrets ended.
     ApiKeyRevoked(ApiKeyId),
     /// Cluster time was set back to this moment.
-    ClockRecovered(Moment),
+    ClockRecovered(Timestamp),
 }

@@ -2,7 +2,7 @@
 
 use super::lifetime::AskedLifetime;
 use crate::domain::{
-    Blob, ImportOrigin, LogIndex, Moment, PlainContent, SealedSecret, SessionId, TokenHash,
+    Blob, ImportOrigin, LogIndex, PlainContent, SealedSecret, SessionId, Timestamp, TokenHash,
     exact_integer,
 };
 use crate::tagged;
@@ -97,7 +97,7 @@ impl PlainChange {
     pub fn applied_to(
         &self,
         old: Option<&PlainContent>,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<(Option<PlainContent>, i64), CounterFault> {
         let after = |ms: Option<u64>| ms.map(|ms| now.plus_ms(ms));
         let old_expiry = old.and_then(|it| it.expires_at);

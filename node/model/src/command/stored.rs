@@ -4,8 +4,8 @@ use super::lifetime::AskedLifetime;
 use super::plain::PlainWrite;
 use crate::codec::Since;
 use crate::domain::{
-    Blob, ImportOrigin, Link, LogIndex, Moment, PlainKeys, SealedSecret, Session, SessionId,
-    SessionWriter, TokenHash,
+    Blob, ImportOrigin, Link, LogIndex, PlainKeys, SealedSecret, Session, SessionId, SessionWriter,
+    Timestamp, TokenHash,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,7 @@ pub struct StoredVersion {
     /// The version of its data; 0 if it has none.
     pub data: u64,
     /// Its absolute expiry.
-    pub expires_at: Moment,
+    pub expires_at: Timestamp,
 }
 
 impl StoredVersion {
@@ -211,7 +211,7 @@ pub struct SetKeyRules {
 pub struct Reread {
     /// The index of the entry that started the reindex. `apply` ignores results from an earlier
     /// reindex.
-    pub walk: LogIndex,
+    pub reindex: LogIndex,
     /// The sessions that differ from their values, oldest first.
     pub sessions: Vec<RereadSession>,
     /// The start index up to which all other sessions were read too, if they were.
@@ -252,7 +252,7 @@ pub struct Exclude {
     /// What was logged out.
     pub subjects: Vec<Excluded>,
     /// Only sessions that started before this moment. An imported one has no known start, so it counts.
-    pub before: Option<Moment>,
+    pub before: Option<Timestamp>,
 }
 
 tagged! {

@@ -42,7 +42,7 @@ tasks! {
     /// Finishes large logouts of providers.
     ContinueLogouts "continue_logouts",
     /// Reads the stored sessions again.
-    Walk "walk",
+    Reindex "walk",
     /// Sends the messages of webhooks.
     SendWebhooks "send_webhooks",
     /// Rotates the signing key on schedule.

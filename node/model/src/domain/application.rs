@@ -3,7 +3,7 @@
 //! A session belongs to the application whose name matches its `client_id`. All sessions that match
 //! no application share one set of users.
 
-use super::{LogIndex, Moment};
+use super::{LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// An application that an operator has added.
@@ -18,7 +18,7 @@ pub struct Application {
     /// Whose user ids it has.
     pub users: UserGroup,
     /// When it was added.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// The name of the API key that added it.
     pub created_by: String,
 }

@@ -5,7 +5,7 @@
 //! exported entry can be verified with standard tools, and altering an entry breaks the rest of the
 //! chain.
 
-use super::{ApiKeyId, Moment};
+use super::{ApiKeyId, Timestamp};
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
@@ -34,7 +34,7 @@ impl fmt::Debug for AuditHash {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub struct AuditRecord {
     /// When the call was answered. A record of several calls has the time of the last one.
-    pub at: Moment,
+    pub at: Timestamp,
     /// The name of the API key; `-` if the caller sent no known key.
     pub key_name: String,
     /// The id of the API key. The root key has none.
@@ -216,7 +216,7 @@ impl AuditHash {
 #[derive(Serialize)]
 struct HashedEntry<'a> {
     #[serde(serialize_with = "shown")]
-    at: &'a Moment,
+    at: &'a Timestamp,
     client: &'a str,
     code: Option<&'a str>,
     count: u64,
@@ -254,7 +254,7 @@ mod tests {
 
     fn record() -> AuditRecord {
         AuditRecord {
-            at: Moment(1_767_261_600_000),
+            at: Timestamp(1_767_261_600_000),
             key_name: "root".to_owned(),
             key_id: None,
             client: "127.0.0.1".to_owned(),

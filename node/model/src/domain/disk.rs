@@ -175,7 +175,7 @@ impl DiskMemory {
     /// Decides whether the node `me` may work with `peer`, and remembers the disks that it accepts.
     /// `silent` holds the voters whose release does not report about disks. Their disks count as
     /// sound.
-    pub fn judge(
+    pub fn evaluate(
         &mut self,
         peer: NodeId,
         me: NodeId,
@@ -273,8 +273,8 @@ impl DiskMemory {
 
     /// Takes over what the leader remembers. This node has the leader's state, so an earlier state
     /// of its disk does not matter.
-    pub fn learn(&mut self, told: BTreeMap<NodeId, KnownDisk>) {
-        self.known.extend(told);
+    pub fn learn(&mut self, reported: BTreeMap<NodeId, KnownDisk>) {
+        self.known.extend(reported);
         self.accusers.clear();
     }
 }
@@ -357,21 +357,21 @@ mod tests {
         );
         let mut node = hearing(&memory, &[(1, old.clone())]);
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::Undecided(vec![2])
         );
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::from([2])),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::from([2])),
             DiskVerdict::WentBack,
             "an earlier release counts as sound"
         );
         let mut node = hearing(&memory, &[(1, old), (2, sound)]);
         assert_eq!(
-            node.judge(2, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(2, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::Sound
         );
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::WentBack
         );
     }
@@ -381,13 +381,13 @@ mod tests {
         let (old, sound) = (disk_facts(&[11, 23], 1, 80), disk_facts(&[55], 1, 99));
         let mut node = hearing(&[(1, known(&[11, 22], 90))], &[(2, sound)]);
         assert_eq!(
-            node.judge(2, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(2, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::Sound
         );
         let _ = node.tell(3, Starts::default(), &BTreeMap::from([(2, 200)]));
         node.hear(1, &old, None, &DiskFacts::default());
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::WentBack
         );
     }
@@ -427,18 +427,18 @@ mod tests {
         );
         let mut node = hearing(&memory, &[(1, first.clone()), (2, second)]);
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::RestoredTogether
         );
         assert_eq!(
-            node.judge(2, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(2, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::Sound,
             "the memory begins anew"
         );
         let led = disk_facts(&[1, 2, 3, 4, 56], 5, 85);
         let mut node = hearing(&memory, &[(1, first), (2, led)]);
         assert_eq!(
-            node.judge(1, 3, VOTERS, &BTreeSet::new()),
+            node.evaluate(1, 3, VOTERS, &BTreeSet::new()),
             DiskVerdict::LeftBehind
         );
     }

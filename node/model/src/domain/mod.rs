@@ -31,9 +31,9 @@ pub use basic::ids::{
     ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position, SESSION_ID_PREFIX,
     SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,
 };
-pub use basic::moment::{Moment, Stamp};
 pub use basic::pattern::matches_pattern;
 pub use basic::text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
+pub use basic::timestamp::{Stamp, Timestamp};
 pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
 pub use fingerprint::Fingerprint;
 pub use idempotency::Idempotency;
@@ -48,7 +48,7 @@ pub use keys::keyring::{
     Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
 pub use own_key::{
-    ImportOrigin, KeyNotes, OwnSessionKey, SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter,
+    ImportOrigin, KeyNotes, SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey,
 };
 pub use plain::{PLAIN_QUOTA_DEFAULT_BYTES, PlainContent, PlainKeys, exact_integer, plain_slot};
 pub use provider::{

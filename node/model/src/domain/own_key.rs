@@ -1,7 +1,7 @@
 //! Stored sessions, which an application keeps under its own keys as web frameworks do in Redis.
 //! These types determine who may write to a key after its session has ended.
 
-use super::Moment;
+use super::Timestamp;
 use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,13 @@ pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
 /// What decides about late writes under the key of a session that has ended. A write is late if its
 /// request read the session before the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwnSessionKey {
+pub struct StoredSessionKey {
     /// How the application treats its keys.
     pub writer: SessionWriter,
     /// Whether a request has read the key since the session ended.
     pub was_read: bool,
     /// When a late write under the key was last refused, accurate to ten minutes.
-    pub refused_at: Option<Moment>,
+    pub refused_at: Option<Timestamp>,
     /// What else is known of the session.
     #[serde(with = "Since::<21>")]
     pub notes: KeyNotes,
@@ -72,7 +72,7 @@ pub struct ImportOrigin {
     /// A hash of the name of the old store.
     pub source: u64,
     /// When the value expires there; `None`: never.
-    pub expires_at: Option<Moment>,
+    pub expires_at: Option<Timestamp>,
 }
 
 tagged! {

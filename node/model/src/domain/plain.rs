@@ -2,7 +2,7 @@
 //! They have no user and are not affected by revocations.
 
 use super::basic::pattern::matches_pattern;
-use super::{Blob, ImportOrigin, Moment, TokenHash};
+use super::{Blob, ImportOrigin, Timestamp, TokenHash};
 use aws_lc_rs::digest::{Context, SHA512_256};
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ pub struct PlainContent {
     /// The value.
     pub value: Blob,
     /// `None`: never.
-    pub expires_at: Option<Moment>,
+    pub expires_at: Option<Timestamp>,
     /// Where it comes from, if it is imported and no application has changed it.
     pub origin: Option<ImportOrigin>,
 }

@@ -4,7 +4,7 @@
 //! timestamps, so a replayed logout does not revoke a later login, and a logout does revoke an
 //! earlier login that reaches Curfew after it.
 
-use super::{LogIndex, Moment};
+use super::{LogIndex, Timestamp};
 use crate::codec::Since;
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ pub struct ProviderUrls {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct StreamStatus {
     /// `iat` of that token.
-    pub issued_at: Moment,
+    pub issued_at: Timestamp,
     /// Whether the provider has paused or disabled the stream.
     pub is_stopped: bool,
 }
@@ -87,7 +87,7 @@ pub struct Link {
     /// Whether the ID token had a `sid`.
     pub has_sid: bool,
     /// `iat` of the ID token.
-    pub issued_at: Moment,
+    pub issued_at: Timestamp,
 }
 
 impl Link {
@@ -130,7 +130,7 @@ impl Provider {
 
     /// The link for the claims of an ID token.
     #[must_use]
-    pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Moment) -> Link {
+    pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Timestamp) -> Link {
         Link {
             client: self.client(),
             user: self.subject("sub", sub),
@@ -140,7 +140,7 @@ impl Provider {
             },
             has_sid: sid.is_some(),
             // Logout tokens have whole seconds.
-            issued_at: Moment(issued_at.unix_seconds() * 1000),
+            issued_at: Timestamp(issued_at.unix_seconds() * 1000),
         }
     }
 
@@ -179,7 +179,7 @@ pub struct ProviderLogout {
     /// What it ends.
     pub subjects: Vec<Subject>,
     /// It ends the links up to this time of the provider.
-    pub issued_at: Moment,
+    pub issued_at: Timestamp,
     /// The sessions without a link that it ends too.
     pub unlinked: Option<UnlinkedSessions>,
     /// The reason in the records of the sessions.
@@ -201,23 +201,23 @@ pub struct UnlinkedSessions {
     /// Their user.
     pub user_id: String,
     /// Only those that have started up to this time.
-    pub started_by: Moment,
+    pub started_by: Timestamp,
 }
 
 /// When the exchange with a provider or the receiver of a webhook last worked, and last failed.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Attempts {
     /// The last success.
-    pub succeeded_at: Option<Moment>,
+    pub succeeded_at: Option<Timestamp>,
     /// The last failure, with its cause.
-    pub failed: Option<(Moment, String)>,
+    pub failed: Option<(Timestamp, String)>,
     /// Whether the failure is the later one.
     pub is_failing: bool,
 }
 
 impl Attempts {
     /// Records a success, or with `error` a failure.
-    pub fn note(&mut self, at: Moment, error: Option<String>) {
+    pub fn note(&mut self, at: Timestamp, error: Option<String>) {
         self.is_failing = error.is_some();
         match error {
             Some(error) => self.failed = Some((at, error)),

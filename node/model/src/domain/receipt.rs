@@ -1,7 +1,7 @@
 //! The receipt of a confirmed revocation: what it revoked, and when each node began rejecting it.
 
 use super::{
-    Cause, ClusterId, Ending, LogIndex, Moment, NodeId, Position, Revoked, Session, SessionId,
+    Cause, ClusterId, Ending, LogIndex, NodeId, Position, Revoked, Session, SessionId, Timestamp,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub struct Receipt {
     /// The index of its first entry. Only a revocation that lists its sessions has several.
     pub first_index: LogIndex,
     /// When the revocation was made, by cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
     /// The node that waited for the confirmation.
     pub node_id: NodeId,
     /// Whether the call came on the `admin` listener. Each listener has its own share of receipts.

@@ -1,6 +1,6 @@
 //! Client failures that are known only to the node on which they occurred.
 
-use super::Moment;
+use super::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Why a command is refused. Each kind has its own remedy. Peers get the place of a kind, so a new one
@@ -55,7 +55,7 @@ pub struct RefusedCommands {
     /// How many there were.
     pub count: u64,
     /// When the last one was.
-    pub last_at: Moment,
+    pub last_at: Timestamp,
     /// What the application was told then. The text has no key and no value.
     pub last_error: String,
 }
@@ -66,7 +66,7 @@ pub struct FailedHandshakes {
     /// How many there were.
     pub count: u64,
     /// When the last one was.
-    pub last_at: Moment,
+    pub last_at: Timestamp,
     /// The address of its client, and the cause.
     pub last_error: String,
 }

@@ -1,6 +1,6 @@
 //! Revocations: replicated records of sessions or keys that were invalidated before they expired.
 
-use super::{LogIndex, Moment, SessionId, UserGroup};
+use super::{LogIndex, SessionId, Timestamp, UserGroup};
 use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -105,10 +105,10 @@ pub struct RevocationEntry {
     /// The log index of the entry.
     pub index: LogIndex,
     /// When it was made, by cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
     /// Nodes and verifiers must remember it until then. After that, no JWT that it covers can be
     /// accepted.
-    pub until: Moment,
+    pub until: Timestamp,
     /// The revocations; never empty.
     pub revocations: Vec<Revocation>,
 }

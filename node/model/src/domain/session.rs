@@ -1,7 +1,7 @@
 //! The session record, and queries on it that need no clock or I/O.
 
 use super::basic::text::NAME_MAX_BYTES;
-use super::{Actor, LogIndex, Moment, OwnSessionKey, SessionId, TokenHash};
+use super::{Actor, LogIndex, SessionId, StoredSessionKey, Timestamp, TokenHash};
 use crate::codec::{Since, TextSince};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub struct Factor {
     /// An authentication method reference (RFC 8176), such as `pwd` or `otp`.
     pub method: String,
     /// When it was verified.
-    pub at: Moment,
+    pub at: Timestamp,
 }
 
 /// The session record. It is the same on every node.
@@ -31,11 +31,11 @@ pub struct Session {
     /// The application name of the API key that started it. It never changes.
     pub client_id: String,
     /// When it started, by cluster time.
-    pub started_at: Moment,
+    pub started_at: Timestamp,
     /// When it was last seen. The record may be behind by up to [`Session::touch_interval_ms`].
-    pub last_seen_at: Moment,
+    pub last_seen_at: Timestamp,
     /// Its absolute expiry.
-    pub expires_at: Moment,
+    pub expires_at: Timestamp,
     /// The session expires after this many milliseconds without use. `None` means no idle timeout.
     pub idle_timeout_ms: Option<u64>,
     /// A JSON object as canonical text.
@@ -52,7 +52,7 @@ pub struct Session {
     pub ended: Option<Ending>,
     /// For a stored session, the information used to detect late saves to its key.
     #[serde(with = "Since::<16>")]
-    pub own_key: Option<OwnSessionKey>,
+    pub own_key: Option<StoredSessionKey>,
     /// The log index of the last change that was to apply at once; 0: there was none. JWTs from
     /// before it are refused.
     #[serde(with = "Since::<17>")]
@@ -68,7 +68,7 @@ pub struct Ending {
     /// When it ended, by cluster time. For an expiry, the record holds the time at which the expiry
     /// was written down, because the retention of the record counts from there.
     /// [`Session::status_by_record`] returns the deadline instead.
-    pub at: Moment,
+    pub at: Timestamp,
     /// The log index of the entry that ended it.
     pub index: LogIndex,
     /// Why.
@@ -115,7 +115,7 @@ pub struct Evicted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionDeadline {
     /// The moment, by cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
     /// `true` if the idle timeout comes first, `false` if the absolute lifetime does.
     pub idle: bool,
 }
@@ -163,7 +163,7 @@ impl Session {
 
     /// When the session reaches its idle timeout, if it has one.
     #[must_use]
-    pub fn idle_expires_at(&self) -> Option<Moment> {
+    pub fn idle_expires_at(&self) -> Option<Timestamp> {
         self.idle_timeout_ms.map(|ms| self.last_seen_at.plus_ms(ms))
     }
 
@@ -182,7 +182,7 @@ impl Session {
     /// Its status at `now` by its own record alone. The state adds the cutoffs of revocations that
     /// cover many sessions.
     #[must_use]
-    pub fn status_by_record(&self, now: Moment) -> SessionStatus {
+    pub fn status_by_record(&self, now: Timestamp) -> SessionStatus {
         let deadline = self.deadline();
         match &self.ended {
             Some(ending) if matches!(ending.cause, Cause::Expired(_)) => {

@@ -1,7 +1,7 @@
 //! Webhooks: the leader posts each revocation to a receiver.
 
 use super::{
-    Attempts, LogIndex, Moment, RevocationEntry, RevocationScope, SealedSecret, UserGroup,
+    Attempts, LogIndex, RevocationEntry, RevocationScope, SealedSecret, Timestamp, UserGroup,
 };
 use crate::codec::Since;
 use crate::tagged;
@@ -31,7 +31,7 @@ pub struct Webhook {
     /// How the deliveries went.
     pub attempts: Attempts,
     /// When it was added.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// The name of the API key that added it.
     pub created_by: String,
     /// The headers that its receiver needs.
@@ -54,7 +54,7 @@ pub struct WebhookSecret {
     /// The secret.
     pub sealed: SealedSecret,
     /// When it stops signing, if a newer one has replaced it.
-    pub until: Option<Moment>,
+    pub until: Option<Timestamp>,
 }
 
 tagged! {
@@ -72,7 +72,7 @@ tagged! {
 
 impl Webhook {
     /// The secrets that sign at this time.
-    pub fn secrets_at(&self, now: Moment) -> impl Iterator<Item = &SealedSecret> {
+    pub fn secrets_at(&self, now: Timestamp) -> impl Iterator<Item = &SealedSecret> {
         let secrets = self.secrets.iter();
         secrets
             .filter(move |it| it.until.is_none_or(|until| now < until))

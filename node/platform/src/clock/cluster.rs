@@ -5,7 +5,7 @@ use super::fence::{
     lower_median, signed_diff,
 };
 use super::{BootTime, Clock, ClockReading};
-use curfew_model::domain::{Moment, Stamp};
+use curfew_model::domain::{Stamp, Timestamp};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tracing::{info, warn};
 
@@ -41,7 +41,7 @@ struct Face {
     /// The time from the last entry or from the leader, and when this node learned it.
     known: KnownTime,
     /// The latest moment that `now` returned.
-    shown: Moment,
+    shown: Timestamp,
     /// How often cluster time was set back, up to the last entry applied here.
     recoveries: u16,
     /// The latest reading of the members' wall clocks.
@@ -60,9 +60,9 @@ struct Face {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outage {
     /// The time of the last entry.
-    pub last_at: Moment,
+    pub last_at: Timestamp,
     /// What the wall clock of this node shows.
-    pub wall: Moment,
+    pub wall: Timestamp,
 }
 
 impl Outage {
@@ -112,7 +112,7 @@ pub enum LeaderTime {
 
 #[derive(Clone, Copy, Debug)]
 struct KnownTime {
-    moment: Moment,
+    moment: Timestamp,
     at: BootTime,
 }
 
@@ -129,14 +129,14 @@ struct HeardTime {
 impl KnownTime {
     /// Whether this node has learned no time yet, neither from an entry nor from a leader.
     fn is_nothing(self) -> bool {
-        self.moment == Moment(0)
+        self.moment == Timestamp(0)
     }
 
-    fn at(self, boot: BootTime) -> Moment {
+    fn at(self, boot: BootTime) -> Timestamp {
         self.moment.plus_ms(boot.ms_since(self.at))
     }
 
-    fn raise(&mut self, moment: Moment, boot: BootTime) {
+    fn raise(&mut self, moment: Timestamp, boot: BootTime) {
         if moment > self.at(boot) {
             *self = Self { moment, at: boot };
         }
@@ -152,13 +152,13 @@ impl ClusterClock {
         let reading = clock.reading();
         let fence = Fence::new(reading.boot, reading.wall_ms);
         let known = KnownTime {
-            moment: Moment(0),
+            moment: Timestamp(0),
             at: reading.boot,
         };
         let face = Face {
             fence,
             known,
-            shown: Moment(0),
+            shown: Timestamp(0),
             recoveries: 0,
             heard: None,
             settled: false,
@@ -173,13 +173,13 @@ impl ClusterClock {
 
     /// Cluster time.
     #[must_use]
-    pub fn now(&self) -> Moment {
-        self.told().at
+    pub fn now(&self) -> Timestamp {
+        self.reported().at
     }
 
     /// Cluster time as a leader sends it to the other nodes.
     #[must_use]
-    pub fn told(&self) -> Stamp {
+    pub fn reported(&self) -> Stamp {
         let (mut face, ClockReading { boot, .. }) = self.read();
         Stamp {
             recoveries: face.recoveries,
@@ -228,7 +228,7 @@ impl ClusterClock {
     /// Takes the time of the last applied entry, and how often time was set back up to it. The
     /// state machine calls this after each batch, before any reader can see the new state. An entry
     /// is committed, so its time is always accepted.
-    pub fn applied(&self, last_at: Moment, recoveries: u16) {
+    pub fn applied(&self, last_at: Timestamp, recoveries: u16) {
         let (mut face, ClockReading { boot, .. }) = self.read();
         if recoveries > face.recoveries {
             face.recoveries = recoveries;
@@ -330,7 +330,7 @@ impl ClusterClock {
             .count()
             > voters / 2
         {
-            face.begin(Moment(now.wall_ms.saturating_add_signed(median)));
+            face.begin(Timestamp(now.wall_ms.saturating_add_signed(median)));
         }
     }
 
@@ -447,7 +447,7 @@ impl HeardTime {
 }
 
 impl Face {
-    fn now(&mut self, boot: BootTime) -> Moment {
+    fn now(&mut self, boot: BootTime) -> Timestamp {
         let own = self.own(boot);
         if self.known.is_nothing() {
             // There is no cluster time yet that could go backwards.
@@ -460,12 +460,12 @@ impl Face {
     }
 
     /// This node's own view of the time. It may be far ahead of cluster time.
-    fn own(&self, boot: BootTime) -> Moment {
+    fn own(&self, boot: BootTime) -> Timestamp {
         let counts = self.settled || self.known.is_nothing();
         let fenced = if counts {
-            Moment(0).plus_ms(self.fence.wall_ms())
+            Timestamp(0).plus_ms(self.fence.wall_ms())
         } else {
-            Moment(0)
+            Timestamp(0)
         };
         fenced.max(self.known.at(boot))
     }
@@ -485,7 +485,7 @@ impl Face {
     fn outage_at(&self, now: ClockReading) -> Outage {
         Outage {
             last_at: self.known.moment,
-            wall: Moment(now.wall_ms),
+            wall: Timestamp(now.wall_ms),
         }
     }
 
@@ -508,13 +508,19 @@ impl Face {
     /// Whether the clocks leave open how long the cluster was off. `majority`: more than half of the
     /// voters show the time `shown`. Without such a majority, the clock that shows a short outage
     /// may be the wrong one. Of two clocks, it is also the lower median.
-    fn is_outage(&self, now: ClockReading, shown: Moment, majority: bool, offsets: &[i64]) -> bool {
+    fn is_outage(
+        &self,
+        now: ClockReading,
+        shown: Timestamp,
+        majority: bool,
+        offsets: &[i64],
+    ) -> bool {
         let latest = offsets
             .iter()
             .max()
             .filter(|_| !majority)
             .map_or(shown, |offset| {
-                Moment(now.wall_ms.saturating_add_signed(*offset))
+                Timestamp(now.wall_ms.saturating_add_signed(*offset))
             });
         let is_long = latest.ms_since(self.known.at(now.boot)) > MAX_OUTAGE_MS;
         let is_undecided = !majority && offsets.len() < CLOCKS_MIN;
@@ -541,7 +547,7 @@ impl Face {
         // A single node is a majority by itself, but cannot confirm that its own clock stepped
         // correctly.
         let is_confirmed = majority && agreeing >= 2;
-        let shown = Moment(now.wall_ms.saturating_add_signed(median));
+        let shown = Timestamp(now.wall_ms.saturating_add_signed(median));
         let behind_ms = shown.ms_since(self.own(now.boot));
         if self.settled && !(is_confirmed && behind_ms > STEP_MS && behind_ms <= MAX_OUTAGE_MS) {
             self.waits_since = None;
@@ -562,25 +568,25 @@ impl Face {
     }
 
     /// Discards the wrong time: what was returned, committed or sent by a leader.
-    fn set_back(&mut self, to: Moment, boot: BootTime) -> FenceChange {
+    fn set_back(&mut self, to: Timestamp, boot: BootTime) -> FenceChange {
         warn!(target: LOG_TARGET, from = %self.now(boot), %to, "cluster time was set back");
         self.known = KnownTime {
             moment: to,
             at: boot,
         };
-        (self.shown, self.waits_since) = (Moment(0), None);
+        (self.shown, self.waits_since) = (Timestamp(0), None);
         self.fence.set_back(to.0)
     }
 
     /// Continues from `at`, whatever the wall clock has shown since the start.
-    fn begin(&mut self, at: Moment) {
+    fn begin(&mut self, at: Timestamp) {
         (self.settled, self.waits_since) = (true, None);
         if self.unconfirmed.take().is_some_and(|it| it.is_logged) {
             info!(target: LOG_TARGET, time = %at, "the cluster knows the time again");
         }
         let change = self.fence.begin(at.0);
         if self.fence.disbelief() == Some(ClockRejection::LongOutage) {
-            warn!(target: LOG_TARGET, time = %at, wall = %Moment(self.fence.real_ms()), command = ACCEPT_COMMAND,
+            warn!(target: LOG_TARGET, time = %at, wall = %Timestamp(self.fence.real_ms()), command = ACCEPT_COMMAND,
                 "clock_stepped: the wall clock is more than 30 days ahead of cluster time, so \
                  this node is ignoring it; if the clock is correct, run the command shown"
             );
@@ -615,19 +621,19 @@ mod tests {
         clock.disbelief().is_some()
     }
 
-    fn told(at: Moment) -> Stamp {
+    fn reported(at: Timestamp) -> Stamp {
         Stamp { recoveries: 0, at }
     }
 
     /// The clock of a node that has just started, and the time of its wall clock.
-    fn started() -> (ClusterClock, ManualClock, Moment) {
+    fn started() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands) = Clock::manual();
-        let start = Moment(clock.wall_ms());
+        let start = Timestamp(clock.wall_ms());
         (ClusterClock::new(clock), hands, start)
     }
 
     /// The clock of a running node, in a cluster whose last entry was written just now.
-    fn cluster_clock() -> (ClusterClock, ManualClock, Moment) {
+    fn cluster_clock() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands, start) = started();
         clock.applied(start, 0);
         settled_alone(&clock);
@@ -700,11 +706,11 @@ mod tests {
     fn restart_adds_nothing_to_the_lead_of_a_clock() {
         for others in [&[-8_000, 0][..], &[-8_000, -8_000, 0]] {
             let (clock, hands, start) = started();
-            let cluster_time = Moment(start.0 - 4_000);
+            let cluster_time = Timestamp(start.0 - 4_000);
             clock.applied(cluster_time, 0);
             for _ in 0..3 {
                 clock.members(clock.clock.reading(), others);
-                clock.adopt(told(cluster_time));
+                clock.adopt(reported(cluster_time));
                 hands.advance_ms(100);
             }
             assert_eq!(clock.stamp().at, cluster_time.plus_ms(300), "{others:?}");
@@ -805,9 +811,9 @@ mod tests {
     #[test]
     fn leader_time_over_five_seconds_ahead_is_ignored() {
         let (clock, _, start) = cluster_clock();
-        clock.adopt(told(start.plus_ms(5_001)));
+        clock.adopt(reported(start.plus_ms(5_001)));
         assert_eq!(clock.now(), start);
-        clock.adopt(told(start.plus_ms(5_000)));
+        clock.adopt(reported(start.plus_ms(5_000)));
         assert_eq!(clock.now(), start.plus_ms(5_000));
     }
 
@@ -815,15 +821,15 @@ mod tests {
     fn g5_start_with_wrong_wall_uses_leader_time() {
         for wrong_ms in [HOUR_MS, -HOUR_MS, 3_650 * DAY_MS as i64] {
             let (clock, hands, start) = started();
-            let right = Moment(start.0.saturating_add_signed(-wrong_ms));
-            clock.applied(Moment(right.0 - 7_200_000), 0);
+            let right = Timestamp(start.0.saturating_add_signed(-wrong_ms));
+            clock.applied(Timestamp(right.0 - 7_200_000), 0);
             assert_eq!(
                 (clock.now(), clock.is_settled()),
-                (Moment(right.0 - 7_200_000), false),
+                (Timestamp(right.0 - 7_200_000), false),
                 "the wall counts for nothing yet"
             );
             assert!(!clock.can_stamp(), "an entry would be two hours old");
-            clock.adopt(told(right));
+            clock.adopt(reported(right));
             hands.advance_ms(2_000);
             assert_eq!(
                 (clock.now(), stepped(&clock)),
@@ -874,7 +880,7 @@ mod tests {
         hears(&clock, &[-11_000]);
         assert_eq!(
             (clock.now(), clock.is_settled()),
-            (Moment(start.0 + 1_000 - 11_000), true)
+            (Timestamp(start.0 + 1_000 - 11_000), true)
         );
     }
 
@@ -896,9 +902,9 @@ mod tests {
     }
 
     /// The clock of a leader that has just started, 31 days after the last entry.
-    fn after_long_outage() -> (ClusterClock, ManualClock, Moment) {
+    fn after_long_outage() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands, start) = started();
-        clock.applied(Moment(start.0 - 31 * DAY_MS), 0);
+        clock.applied(Timestamp(start.0 - 31 * DAY_MS), 0);
         (clock, hands, start)
     }
 
@@ -959,10 +965,10 @@ mod tests {
             !clock.is_settled(),
             "this node has yet to set its time back"
         );
-        clock.resume_from(told(Moment(start.0 - DAY_MS)));
+        clock.resume_from(reported(Timestamp(start.0 - DAY_MS)));
         assert_eq!(
             (clock.stamp().at, clock.is_common()),
-            (Moment(start.0 - DAY_MS), false)
+            (Timestamp(start.0 - DAY_MS), false)
         );
     }
 
@@ -975,7 +981,7 @@ mod tests {
         settled_alone(&clock);
         assert_eq!(
             (clock.outage(), clock.stamp().at),
-            (None, Moment(start.0 - 31 * DAY_MS + HOUR_MS as u64))
+            (None, Timestamp(start.0 - 31 * DAY_MS + HOUR_MS as u64))
         );
     }
 
@@ -995,7 +1001,7 @@ mod tests {
             hears(&clock, &[-month - 2 * own_ms, -month - own_ms]);
             assert_eq!(
                 (clock.outage(), clock.stamp().at),
-                (None, Moment(start.0 - month as u64).plus_ms(2_000)),
+                (None, Timestamp(start.0 - month as u64).plus_ms(2_000)),
                 "two of three agree"
             );
         }
@@ -1003,9 +1009,9 @@ mod tests {
 
     /// The clock of a leader that has just started, two hours after the last entry. It has heard
     /// only one other clock. One of the two is wrong by `wrong_ms`.
-    fn with_two_clocks(own_is_wrong: bool, wrong_ms: i64) -> (ClusterClock, i64, Moment) {
+    fn with_two_clocks(own_is_wrong: bool, wrong_ms: i64) -> (ClusterClock, i64, Timestamp) {
         let (clock, hands, start) = started();
-        clock.applied(Moment(start.0 - 7_200_000), 0);
+        clock.applied(Timestamp(start.0 - 7_200_000), 0);
         let own_ms = if own_is_wrong { wrong_ms } else { 0 };
         hands.step_wall_ms(own_ms);
         for _ in 0..20 {
@@ -1046,13 +1052,13 @@ mod tests {
     #[test]
     fn committed_time_ends_distrust_of_the_wall() {
         let (clock, hands, start) = started();
-        clock.applied(Moment(start.0 - 60 * DAY_MS), 0);
-        clock.adopt(told(Moment(start.0 - 60 * DAY_MS)));
+        clock.applied(Timestamp(start.0 - 60 * DAY_MS), 0);
+        clock.adopt(reported(Timestamp(start.0 - 60 * DAY_MS)));
         hands.advance_ms(1_000);
         assert!(stepped(&clock));
-        clock.applied(Moment(start.0 - DAY_MS), 0);
+        clock.applied(Timestamp(start.0 - DAY_MS), 0);
         assert!(stepped(&clock));
-        clock.applied(Moment(start.0 - 2_000), 0);
+        clock.applied(Timestamp(start.0 - 2_000), 0);
         assert_eq!(
             (clock.now(), stepped(&clock)),
             (start.plus_ms(1_000), false)
@@ -1088,12 +1094,12 @@ mod tests {
         let decade = 10 * 365 * DAY_MS;
         hands.step_wall_ms(-(decade as i64));
         clock.applied(start, 0);
-        clock.adopt(told(start.plus_ms(40)));
+        clock.adopt(reported(start.plus_ms(40)));
         assert_eq!(clock.now(), start.plus_ms(40));
-        let right = Moment(start.0 - decade);
+        let right = Timestamp(start.0 - decade);
         clock.applied(right, 1);
         assert_eq!((clock.now(), stepped(&clock)), (right, false));
-        clock.adopt(told(start.plus_ms(80)));
+        clock.adopt(reported(start.plus_ms(80)));
         clock.applied(right, 1);
         hands.advance_ms(500);
         assert_eq!(
@@ -1115,7 +1121,7 @@ mod tests {
         let (clock, hands, start) = cluster_clock();
         clock.applied(start, 0);
         assert_eq!(clock.now(), start);
-        let right = Moment(start.0 - 400 * DAY_MS);
+        let right = Timestamp(start.0 - 400 * DAY_MS);
         clock.applied(right, 1);
         hands.advance_ms(3_000);
         assert_eq!(
@@ -1127,7 +1133,7 @@ mod tests {
     #[test]
     fn restart_does_not_set_time_back_again() {
         let (clock, _, start) = started();
-        clock.applied(Moment(start.0 - 1_000), 3);
+        clock.applied(Timestamp(start.0 - 1_000), 3);
         settled_alone(&clock);
         assert_eq!(
             clock.stamp(),
@@ -1136,7 +1142,7 @@ mod tests {
                 at: start
             }
         );
-        clock.applied(Moment(start.0 - 500), 3);
+        clock.applied(Timestamp(start.0 - 500), 3);
         assert_eq!(clock.now(), start);
     }
 
@@ -1158,8 +1164,8 @@ mod tests {
     #[test]
     fn joining_node_has_leader_time_during_catch_up() {
         let (clock, hands, start) = started();
-        clock.adopt(told(start.plus_ms(40)));
-        clock.applied(Moment(start.0 - 60 * DAY_MS), 0);
+        clock.adopt(reported(start.plus_ms(40)));
+        clock.applied(Timestamp(start.0 - 60 * DAY_MS), 0);
         hands.advance_ms(10);
         assert_eq!((clock.now(), stepped(&clock)), (start.plus_ms(50), false));
     }
@@ -1167,7 +1173,7 @@ mod tests {
     #[test]
     fn week_long_outage_is_accepted_at_start() {
         let (clock, _, start) = started();
-        clock.applied(Moment(start.0 - 7 * DAY_MS), 0);
+        clock.applied(Timestamp(start.0 - 7 * DAY_MS), 0);
         hears(&clock, &[200, -90]);
         assert_eq!(
             (clock.stamp().at, clock.is_common(), stepped(&clock)),
@@ -1209,8 +1215,8 @@ mod tests {
                 match act {
                     ClockAct::Advance(ms) => hands.advance_ms(ms),
                     ClockAct::Step(ms) => hands.step_wall_ms(ms),
-                    ClockAct::Applied(ms) => clock.applied(Moment(before.0.saturating_add_signed(ms)), 0),
-                    ClockAct::Adopt(ms) => clock.adopt(told(Moment(before.0.saturating_add_signed(ms)))),
+                    ClockAct::Applied(ms) => clock.applied(Timestamp(before.0.saturating_add_signed(ms)), 0),
+                    ClockAct::Adopt(ms) => clock.adopt(reported(Timestamp(before.0.saturating_add_signed(ms)))),
                     ClockAct::Members(offsets) => clock.members(clock.clock.reading(), &offsets),
                     ClockAct::Alone(synchronised) => {
                         hands.synchronise(synchronised);

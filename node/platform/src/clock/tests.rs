@@ -7,7 +7,7 @@
 //! time.
 
 use super::{Clock, ClusterClock, LeaderTime, ManualClock, STEP_MS};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use proptest::prelude::*;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -23,21 +23,21 @@ struct ClockedNode {
     /// How far its wall clock is ahead of the right time, milliseconds.
     wrong_ms: i64,
     /// What it last sent to the leader: its wall clock minus the right time, and when.
-    told: Option<(i64, Moment)>,
+    reported: Option<(i64, Timestamp)>,
 }
 
 struct ClockedNodes {
     nodes: Vec<ClockedNode>,
     leader: usize,
     /// The right time.
-    right: Moment,
+    right: Timestamp,
     /// The stamp of the last entry.
-    last_at: Option<Moment>,
+    last_at: Option<Timestamp>,
 }
 
 impl ClockedNodes {
     fn new(wrong_ms: &[i64]) -> Self {
-        let right = Moment(Clock::manual().0.wall_ms());
+        let right = Timestamp(Clock::manual().0.wall_ms());
         let node = |wrong_ms: &i64| {
             let (clock, hands) = Clock::manual();
             hands.step_wall_ms(*wrong_ms);
@@ -46,7 +46,7 @@ impl ClockedNodes {
                 clock,
                 hands,
                 wrong_ms: *wrong_ms,
-                told: None,
+                reported: None,
             }
         };
         Self {
@@ -71,7 +71,7 @@ impl ClockedNodes {
     fn restart(&mut self, id: usize) {
         let node = &mut self.nodes[id];
         node.time = ClusterClock::new(node.clock.clone());
-        node.told = None;
+        node.reported = None;
         if let Some(last_at) = self.last_at {
             node.time.applied(last_at, 0);
         }
@@ -79,12 +79,12 @@ impl ClockedNodes {
 
     fn elect(&mut self, id: usize) {
         self.leader = id;
-        self.nodes.iter_mut().for_each(|node| node.told = None);
+        self.nodes.iter_mut().for_each(|node| node.reported = None);
     }
 
     /// The wall clocks reported to the leader, each minus the wall clock of `to`, in milliseconds.
     fn offsets(&self, to: usize) -> Vec<i64> {
-        let heard = |(id, node): (usize, &ClockedNode)| match node.told {
+        let heard = |(id, node): (usize, &ClockedNode)| match node.reported {
             _ if id == self.leader => Some(node.wrong_ms),
             Some((wrong_ms, at)) if self.right.ms_since(at) <= HEARD_MAX_MS => Some(wrong_ms),
             _ => None,
@@ -102,12 +102,12 @@ impl ClockedNodes {
         if id == self.leader {
             return;
         }
-        self.nodes[id].told = Some((self.nodes[id].wrong_ms, self.right));
+        self.nodes[id].reported = Some((self.nodes[id].wrong_ms, self.right));
         let leader = &self.nodes[self.leader].time;
         if leader.is_common() {
             let time = &self.nodes[id].time;
             time.members(self.nodes[id].clock.reading(), &self.offsets(id));
-            time.adopt(leader.told());
+            time.adopt(leader.reported());
         }
     }
 
@@ -137,7 +137,7 @@ impl ClockedNodes {
     }
 
     /// How far this time is ahead of the right one, milliseconds.
-    fn ahead_ms(&self, at: Moment) -> i64 {
+    fn ahead_ms(&self, at: Timestamp) -> i64 {
         at.0.cast_signed() - self.right.0.cast_signed()
     }
 
@@ -208,7 +208,7 @@ fn two_right_members_correct_a_slow_leader() {
     cluster.nodes.append(&mut ClockedNodes::new(&[0, 0]).nodes);
     let behind = cluster
         .right
-        .ms_since(Moment(cluster.nodes[1].clock.wall_ms()));
+        .ms_since(Timestamp(cluster.nodes[1].clock.wall_ms()));
     cluster.nodes[1..]
         .iter()
         .for_each(|node| node.hands.advance_ms(behind));

@@ -4,7 +4,7 @@ use crate::availability::Availability;
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use crate::request::Words;
-use curfew_model::domain::{Moment, exact_integer};
+use curfew_model::domain::{Timestamp, exact_integer};
 use curfew_service::error::Problem;
 use curfew_service::stored::{StoredSessions, StoredValue};
 use futures::{Stream, StreamExt as _, stream};
@@ -52,7 +52,7 @@ impl<'a> CommandCall<'a> {
     }
 
     /// Cluster time.
-    pub(crate) fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Timestamp {
         self.store.call.now()
     }
 

@@ -2,7 +2,7 @@
 
 use super::call::{integer, is_option};
 use crate::error::{CommandError, CommandResult};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_service::stored::Lifetime;
 
 /// How a command gives a time.
@@ -55,7 +55,12 @@ impl TimeUnit {
     ///
     /// # Errors
     /// If the argument is not a number, or is out of range in milliseconds.
-    pub(crate) fn read(self, word: &[u8], now: Moment, command: &str) -> CommandResult<ExpiryTime> {
+    pub(crate) fn read(
+        self,
+        word: &[u8],
+        now: Timestamp,
+        command: &str,
+    ) -> CommandResult<ExpiryTime> {
         let number = integer(word)?;
         let factor = match self {
             Self::Seconds | Self::UnixSeconds => 1000,
@@ -91,11 +96,11 @@ impl ExpiryTime {
     }
 
     /// Milliseconds from `now`.
-    pub(crate) fn ms_from(self, now: Moment) -> u64 {
+    pub(crate) fn ms_from(self, now: Timestamp) -> u64 {
         match self {
             Self::Past => 0,
             Self::After(ms) => ms,
-            Self::At(ms) => Moment(ms).ms_since(now),
+            Self::At(ms) => Timestamp(ms).ms_since(now),
         }
     }
 }
@@ -111,7 +116,7 @@ mod tests {
 
     #[test]
     fn times_are_read_in_their_unit() {
-        let now = Moment(10_000);
+        let now = Timestamp(10_000);
         for (unit, word, expected) in [
             (TimeUnit::Seconds, "7", Ok(ExpiryTime::After(7_000))),
             (TimeUnit::Milliseconds, "7", Ok(ExpiryTime::After(7))),

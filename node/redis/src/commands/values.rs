@@ -5,7 +5,7 @@ use super::lifetime::{TimeUnit, invalid_time};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use crate::request::Words;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_service::error::Problem;
 use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
 use futures::TryStreamExt as _;
@@ -173,7 +173,7 @@ struct SetOptions {
 }
 
 impl SetOptions {
-    fn read(words: Words<'_>, now: Moment) -> CommandResult<Self> {
+    fn read(words: Words<'_>, now: Timestamp) -> CommandResult<Self> {
         let (mut condition, mut expiry, mut answers_earlier) = (None, None, false);
         let mut rest = words.from(3);
         while let Some(option) = rest.next() {
@@ -228,7 +228,7 @@ fn set_exclusive_option<Kind: Copy + PartialEq, T>(
 fn positive_time(
     unit: TimeUnit,
     word: &[u8],
-    now: Moment,
+    now: Timestamp,
     command: &str,
 ) -> CommandResult<Option<Lifetime>> {
     if integer(word)? <= 0 {

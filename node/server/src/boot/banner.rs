@@ -108,8 +108,8 @@ async fn is_serving(cluster: &Cluster) -> bool {
     let Some(index) = shown.filter(|_| cluster.freshness().fresh) else {
         return false;
     };
-    let patience = Duration::from_millis(CHECK_INTERVAL_MS);
-    cluster.barrier().await.is_ok() && cluster.caught_up(index, patience).await.is_ok()
+    let time_limit = Duration::from_millis(CHECK_INTERVAL_MS);
+    cluster.barrier().await.is_ok() && cluster.caught_up(index, time_limit).await.is_ok()
 }
 
 fn started(

@@ -8,7 +8,7 @@ use super::settings::store_settings;
 use crate::config::{Config, NodeSecrets};
 use curfew_consensus::raft::{self, NodeKey, Recovered};
 use curfew_crypto::secret::SecretRing;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::{Opened, Store};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl DataDir {
 async fn open_store(config: Config) -> Result<(NodeSecrets, Opened), BootError> {
     aside(move || {
         let found = config.secrets()?;
-        let opened = Store::open(&store_settings(&config), dice::store_uuid())?;
+        let opened = Store::open(&store_settings(&config), random::store_uuid())?;
         Ok((found, opened))
     })
     .await

@@ -11,9 +11,9 @@ use curfew_consensus::raft::Cluster;
 use curfew_crypto::ca::{self, NodeCertificate};
 use curfew_crypto::secret::SecretRing;
 use curfew_model::command::{Command, Outcome};
-use curfew_model::domain::{CaChange, CaRing, Moment, NodeId};
+use curfew_model::domain::{CaChange, CaRing, NodeId, Timestamp};
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -108,7 +108,7 @@ impl Issuer {
     }
 
     /// Whether the listeners have a certificate that lasts for some weeks.
-    fn can_wait(&self, now: Moment) -> bool {
+    fn can_wait(&self, now: Timestamp) -> bool {
         let current = self.listeners.current();
         current.is_some_and(|certificate| certificate.doubt(now).is_none())
     }
@@ -121,7 +121,7 @@ impl Issuer {
         let ca = ca::create(&self.secrets, secret_id, cluster.now())
             .map_err(|error| error.to_string())?;
         let (name, command) = (ca.name.clone(), Command::ChangeCa(CaChange::Create(ca)));
-        let done = cluster.propose(dice::command_id(), command).await;
+        let done = cluster.propose(random::command_id(), command).await;
         let done = done.map_err(|error| format!("the cluster cannot create its CA: {error}"))?;
         // After a refusal, another node was faster.
         if !matches!(done.outcome, Outcome::Refused(_)) {
@@ -130,7 +130,7 @@ impl Issuer {
         Ok(())
     }
 
-    async fn renew(&mut self, cas: CaRing, now: Moment) -> Result<(), String> {
+    async fn renew(&mut self, cas: CaRing, now: Timestamp) -> Result<(), String> {
         let current = self.current.as_ref();
         if current.is_none_or(|(certificate, from)| certificate.is_due(now) || *from != cas) {
             let issued = ca::issue(&self.secrets, &cas, self.node_id, &self.hosts, now)
@@ -178,8 +178,8 @@ impl Issuer {
 
 /// Clients compare a certificate with their wall clocks, not with cluster time. So the wall clock of
 /// this node counts, unless it has stepped away from those of the members.
-fn time_of_clients(cluster: &Cluster) -> Moment {
-    let wall = Moment(cluster.clock().wall_ms());
+fn time_of_clients(cluster: &Cluster) -> Timestamp {
+    let wall = Timestamp(cluster.clock().wall_ms());
     if cluster.clock_disbelief().is_some() && cluster.members_agree_with_this_wall().is_err() {
         return cluster.now();
     }
@@ -207,22 +207,23 @@ mod tests {
     fn ca_from_a_clock_in_the_past_is_valid_today() {
         let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();
         let secrets = SecretRing::new(vec![secret]).unwrap();
-        let ca = ca::create(&secrets, secrets.first_id(), Moment(DAY_MS)).unwrap();
-        assert!(ca.expires_at > Moment(START_MS));
+        let ca = ca::create(&secrets, secrets.first_id(), Timestamp(DAY_MS)).unwrap();
+        assert!(ca.expires_at > Timestamp(START_MS));
     }
 
     /// Runs one round on each of these days. Returns the day on which the certificate then expires.
     async fn expiries<const N: usize>(days: [u64; N], data_dir: &Path) -> [u64; N] {
         let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();
         let secrets = Arc::new(SecretRing::new(vec![secret]).unwrap());
-        let cas = CaRing::new(ca::create(&secrets, secrets.first_id(), Moment(START_MS)).unwrap());
+        let cas =
+            CaRing::new(ca::create(&secrets, secrets.first_id(), Timestamp(START_MS)).unwrap());
         let mut config = Config::default();
         config.node.data_dir = data_dir.to_owned();
         let listeners = IssuedCertificate::default();
         let mut issuer = Issuer::new(&config, secrets, listeners.clone());
         let mut found = [0; N];
         for (day, found) in days.into_iter().zip(&mut found) {
-            let now = Moment(START_MS + day * DAY_MS);
+            let now = Timestamp(START_MS + day * DAY_MS);
             let renewed = issuer.renew(cas.clone(), now).await;
             assert_eq!(renewed.is_ok(), data_dir.exists(), "{renewed:?}");
             *found = (listeners.current().unwrap().expires_at().unwrap().0 - START_MS) / DAY_MS;
@@ -238,7 +239,7 @@ mod tests {
         let restarted = IssuedCertificate::default();
         show_kept(dir.path(), &restarted);
         let kept = restarted.current().unwrap().expires_at();
-        assert_eq!(kept, Some(Moment(START_MS + 150 * DAY_MS)));
+        assert_eq!(kept, Some(Timestamp(START_MS + 150 * DAY_MS)));
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use crate::config::{
     keep_secret_again,
 };
 use curfew_consensus::raft::{self, Admitted, InvitationCode, NewNode};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::{Identity, Store};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ pub(super) async fn join(
     let data_dir =
         std::path::absolute(&config.node.data_dir).unwrap_or_else(|_| config.node.data_dir.clone());
     let settings = store_settings(&config);
-    let identity = aside(move || Ok(Store::identify(&settings, dice::store_uuid())?)).await?;
+    let identity = aside(move || Ok(Store::identify(&settings, random::store_uuid())?)).await?;
     if let Some(own) = identity.cluster_id().filter(|own| *own != code.cluster) {
         return Err(BootError::Join(format!(
             "the data directory {} belongs to cluster {own}, but the invitation is from cluster {}: choose an empty directory with --data-dir",

@@ -50,7 +50,7 @@ impl Listener for EventListener {
         if let Some(actors) = self.actors.get()
             && !events.is_empty()
         {
-            actors.told(events);
+            actors.reported(events);
         }
     }
 

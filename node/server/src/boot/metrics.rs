@@ -2,7 +2,7 @@
 
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{Cluster, Role};
-use curfew_model::domain::{Alg, Keyring, Moment, NodeId};
+use curfew_model::domain::{Alg, Keyring, NodeId, Timestamp};
 use curfew_service::actors::Actors;
 use curfew_store::{Health, Stats};
 use curfew_telemetry::{Telemetry, names};
@@ -82,24 +82,24 @@ pub(super) fn register(
 
 /// Reports the replication lag of each peer. A peer to which this node does not replicate any more
 /// gets a lag of 0: a gauge keeps its last value, so an alert on it would never end.
-fn tell_lags(cluster: &Cluster, told: &Mutex<BTreeSet<NodeId>>) {
+fn tell_lags(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
     let lags: BTreeMap<_, _> = cluster.replication_lags().into_iter().collect();
-    let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-    told.extend(lags.keys());
-    for peer in &*told {
+    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    reported.extend(lags.keys());
+    for peer in &*reported {
         gauge!(names::RAFT_REPLICATION_LAG_ENTRIES, "peer" => peer.to_string())
             .set(float(lags.get(peer).copied().unwrap_or(0)));
     }
 }
 
 /// Reports the stored sessions of each application that has had some since the start.
-fn tell_stores(cluster: &Cluster, told: &Mutex<BTreeSet<String>>) {
-    let (mut told, state) = (
-        told.lock().unwrap_or_else(PoisonError::into_inner),
+fn tell_stores(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
+    let (mut reported, state) = (
+        reported.lock().unwrap_or_else(PoisonError::into_inner),
         cluster.view().read(),
     );
-    told.extend(state.stored_counts().keys().cloned());
-    for application in &*told {
+    reported.extend(state.stored_counts().keys().cloned());
+    for application in &*reported {
         let counts = state.stored_in(application);
         for (name, count) in [
             (names::STORED_SESSIONS, counts.sessions),
@@ -117,9 +117,9 @@ fn tell_stores(cluster: &Cluster, told: &Mutex<BTreeSet<String>>) {
 type Series = (&'static str, &'static str, String);
 
 /// Reports the providers and the webhooks. The gauges of removed ones go to 0, so that alerts end.
-fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
-    let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-    told.values_mut().for_each(|value| *value = 0);
+fn tell_logouts(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
+    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    reported.values_mut().for_each(|value| *value = 0);
     let (now, state) = (cluster.now(), cluster.view().read());
     for added in state.providers() {
         let series = (
@@ -127,7 +127,7 @@ fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
             "provider",
             added.provider.name.clone(),
         );
-        told.insert(series, added.attempts.is_failing.into());
+        reported.insert(series, added.attempts.is_failing.into());
         counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => added.provider.name.clone(), "result" => "failed").increment(0);
     }
     for webhook in state.webhooks() {
@@ -141,7 +141,7 @@ fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
             (names::WEBHOOK_PAUSED, webhook.pause.is_some().into()),
             (
                 names::WEBHOOK_LAST_SUCCESS_TIMESTAMP_SECONDS,
-                attempts.succeeded_at.map_or(0, Moment::unix_seconds),
+                attempts.succeeded_at.map_or(0, Timestamp::unix_seconds),
             ),
             (
                 names::WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS,
@@ -151,10 +151,10 @@ fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
                     .map_or(0, |(at, _)| at.unix_seconds()),
             ),
         ] {
-            told.insert((name, "webhook", webhook.name.clone()), value);
+            reported.insert((name, "webhook", webhook.name.clone()), value);
         }
     }
-    for ((name, label, of), value) in &*told {
+    for ((name, label, of), value) in &*reported {
         gauge!(*name, *label => of.clone()).set(float(*value));
     }
 }
@@ -195,7 +195,7 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_disbelief().is_some()));
     counter!(names::RAFT_LEADER_CHANGES_TOTAL).absolute(cluster.leader_changes());
     let now = cluster.now();
-    let parts = cluster.with_provision(|it| it.parts.clone());
+    let parts = cluster.with_readiness(|it| it.parts.clone());
     let lag_ms = parts.as_ref().map_or(0, |it| now.ms_since(it.until));
     gauge!(names::BACKUP_LAG_SECONDS).set(float(lag_ms) / 1000.0);
     gauge!(names::BACKUP_GAP).set(flag(parts.is_some_and(|it| it.has_gap)));
@@ -212,7 +212,7 @@ fn raft_and_state(cluster: &Cluster) {
     keys(state.keyring(), now);
 }
 
-fn keys(keyring: &Keyring, now: Moment) {
+fn keys(keyring: &Keyring, now: Timestamp) {
     let states = ["next", "signing", "verifying", "retired", "withdrawn"];
     for name in states {
         gauge!(names::KEYS, "state" => name).set(float(

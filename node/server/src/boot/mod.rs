@@ -55,10 +55,10 @@ use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens;
 use curfew_http::{ApiDeps, ListenerDeps};
 use curfew_model::command::Init;
-use curfew_model::domain::{ClusterId, Moment};
+use curfew_model::domain::{ClusterId, Timestamp};
 use curfew_platform::clock::{Clock, ClusterClock, wait};
-use curfew_platform::dice;
 use curfew_platform::open_files::Shares;
+use curfew_platform::random;
 use curfew_service::actors::Actors;
 use curfew_service::node::SigningKeySource;
 use curfew_state::View;
@@ -415,9 +415,10 @@ fn make_init(config: &Config, data_dir: &DataDir) -> MakeInit {
     let issuer = config.issuer_at_init();
     let default_audience = config.cluster.default_audience_at_init().to_owned();
     let policy = config.policy.policy();
-    Arc::new(move |cluster_id: ClusterId, now: Moment| {
+    Arc::new(move |cluster_id: ClusterId, now: Timestamp| {
         let root = root_key.for_init()?;
-        let keyring = tokens::first_keyring(&ring, now, &policy, [dice::bytes(), dice::bytes()]);
+        let keyring =
+            tokens::first_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
         let (issuer, default_audience, policy) =
             (issuer.clone(), default_audience.clone(), policy.clone());
         Ok(Init {

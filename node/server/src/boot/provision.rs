@@ -16,12 +16,12 @@ pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = (
         memory_bytes(),
     );
     cluster
-        .with_provision(|it| (it.is_supervised, it.memory_bytes) = (is_supervised, memory_bytes));
+        .with_readiness(|it| (it.is_supervised, it.memory_bytes) = (is_supervised, memory_bytes));
     let root_key = config.node.data_dir.join(ROOT_KEY_FILE);
     async move {
         loop {
             let exists = root_key.exists();
-            cluster.with_provision(|it| it.has_root_key_file = exists);
+            cluster.with_readiness(|it| it.has_root_key_file = exists);
             wait::sleep(CHECK_INTERVAL).await;
         }
     }

@@ -49,14 +49,14 @@ impl Drop for OwnRuntime {
 pub(super) async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BootError> + Send + 'static,
 ) -> Result<T, BootError> {
-    let (tell, told) = oneshot::channel();
+    let (tell, reported) = oneshot::channel();
     let started = std::thread::Builder::new()
         .name("start".to_owned())
         .spawn(move || {
             let _ = tell.send(work());
         });
     started.map_err(|error| BootError::Runtime(error.to_string()))?;
-    told.await.unwrap_or_else(|_| {
+    reported.await.unwrap_or_else(|_| {
         Err(BootError::Runtime(
             "a thread panicked during the start".to_owned(),
         ))

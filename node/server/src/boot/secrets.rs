@@ -9,7 +9,7 @@ use curfew_consensus::raft::NodeKey;
 use curfew_crypto::secret::{self, ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
 use curfew_model::domain::SecretHash;
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -123,7 +123,7 @@ impl OwnRootKey {
     pub(super) fn for_init(&self) -> Result<SecretHash, String> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.is_none() {
-            let key = Secret::new(tokens::api_key_of(dice::token_bytes()));
+            let key = Secret::new(tokens::api_key_of(random::token_bytes()));
             keep_secret(&self.file, &key)
                 .map_err(|error| format!("{} cannot be written: {error}", self.file.display()))?;
             *self.made.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.clone());

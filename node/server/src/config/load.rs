@@ -75,11 +75,11 @@ impl Config {
             Ok(config) if problems.is_empty() => config,
             Ok(_) => return Err(ConfigError { problems }),
             Err(error) => {
-                let told = problems.len();
+                let reported = problems.len();
                 // Extraction stops at the first unknown setting, which `problems` already contains.
                 let others = error
                     .into_iter()
-                    .filter(|error| told == 0 || !matches!(error.kind, Kind::UnknownField(..)));
+                    .filter(|error| reported == 0 || !matches!(error.kind, Kind::UnknownField(..)));
                 problems.extend(others.map(problem));
                 return Err(ConfigError { problems });
             }

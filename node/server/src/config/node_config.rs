@@ -59,17 +59,17 @@ impl Config {
     /// [`Self::peer_listen`].
     #[must_use]
     pub fn peer_address(&self) -> NodeAddress {
-        self.told_peer_address()
+        self.configured_peer_address()
             .unwrap_or_else(|| self.peer_listen().into())
     }
 
     /// Whether the settings contain an address at which other nodes reach the peer listener.
     #[must_use]
     pub fn tells_peer_address(&self) -> bool {
-        self.told_peer_address().is_some() || self.peer.listen.is_some()
+        self.configured_peer_address().is_some() || self.peer.listen.is_some()
     }
 
-    fn told_peer_address(&self) -> Option<NodeAddress> {
+    fn configured_peer_address(&self) -> Option<NodeAddress> {
         self.peer_entry().or_else(|| self.node.advertise.clone())
     }
 

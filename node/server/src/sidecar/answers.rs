@@ -82,7 +82,7 @@ pub(super) async fn forward_auth(
     headers: &HeaderMap,
     request_id: &str,
 ) -> HttpResponse {
-    let refusal = match judge(shared, headers).await {
+    let refusal = match evaluate(shared, headers).await {
         Ok(Some(verified)) => {
             return passed(
                 &verified.claims().user_id,
@@ -104,7 +104,7 @@ pub(super) async fn forward_auth(
 }
 
 /// Verifies the JWTs of a request. Returns `None` if it has none.
-async fn judge(shared: &SidecarState, headers: &HeaderMap) -> Result<Option<Verified>, Answer> {
+async fn evaluate(shared: &SidecarState, headers: &HeaderMap) -> Result<Option<Verified>, Answer> {
     let found = shared
         .carrier
         .find_all(values(headers, AUTHORIZATION), values(headers, COOKIE))

@@ -3,8 +3,8 @@
 
 use super::proposer::Proposer;
 use curfew_model::command::{Command, Outcome};
-use curfew_model::domain::{AuditRecord, CommandId, Moment};
-use curfew_platform::dice;
+use curfew_model::domain::{AuditRecord, CommandId, Timestamp};
+use curfew_platform::random;
 use curfew_state::AUDIT_BATCH_MAX;
 use curfew_telemetry::names;
 use std::collections::BTreeMap;
@@ -62,9 +62,9 @@ struct WaitingCalls {
 #[derive(Default)]
 struct Repeated {
     count: u64,
-    last_at: Moment,
+    last_at: Timestamp,
     last_request_id: String,
-    written_at: Option<Moment>,
+    written_at: Option<Timestamp>,
 }
 
 impl AuditQueue {
@@ -101,7 +101,7 @@ impl AuditQueue {
             if batch.is_none() {
                 let keeps_entries = proposer.view().read().audit_chain().entries_max > 0;
                 let records = self.lock().batch(proposer.now(), keeps_entries);
-                *batch = (!records.is_empty()).then(|| (dice::command_id(), records));
+                *batch = (!records.is_empty()).then(|| (random::command_id(), records));
             }
             let Some((id, records)) = &*batch else {
                 // If the cluster keeps no entries, a batch that has only revocations becomes empty.
@@ -152,7 +152,7 @@ impl WaitingCalls {
         let mut key = (
             kind,
             AuditRecord {
-                at: Moment::default(),
+                at: Timestamp::default(),
                 request_id: String::new(),
                 count: 0,
                 ..record
@@ -185,8 +185,8 @@ impl WaitingCalls {
 
     /// Takes out the records of the next batch, the oldest first. A cluster that keeps no entries
     /// gets only the calls of admins, so that the chain still shows how many there were.
-    fn batch(&mut self, now: Moment, keeps_entries: bool) -> Vec<AuditRecord> {
-        let is_past = |at: Moment| at <= now && now.ms_since(at) < REPEATED_MS;
+    fn batch(&mut self, now: Timestamp, keeps_entries: bool) -> Vec<AuditRecord> {
+        let is_past = |at: Timestamp| at <= now && now.ms_since(at) < REPEATED_MS;
         let mut batch = Vec::new();
         for ((_, record), repeated) in &mut self.repeated {
             if repeated.count > 0 && (self.is_urgent || !repeated.written_at.is_some_and(is_past)) {
@@ -226,7 +226,7 @@ pub(super) fn dropped() {
 mod tests {
     use super::*;
 
-    const NOW: Moment = Moment(1_767_261_600_000);
+    const NOW: Timestamp = Timestamp(1_767_261_600_000);
 
     fn record(n: u64) -> AuditRecord {
         AuditRecord {
@@ -245,7 +245,7 @@ mod tests {
         }
     }
 
-    fn batch(queue: &AuditQueue, now: Moment) -> Vec<AuditRecord> {
+    fn batch(queue: &AuditQueue, now: Timestamp) -> Vec<AuditRecord> {
         queue.lock().batch(now, true)
     }
 

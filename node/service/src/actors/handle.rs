@@ -4,8 +4,8 @@
 use super::audit::{self, AuditQueue, Audited};
 use super::error::ActError;
 use super::job::{PostedJob, SessionJob};
-use super::keeper::{self, Maintenance, NoteSeen};
 use super::keys::{self, Successor};
+use super::maintenance::{self, Maintenance, NoteSeen};
 use super::mint;
 use super::proposer::Proposer;
 use super::registry::{Registry, Wake};
@@ -23,8 +23,8 @@ use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{HeldJwt, Minted, SigningKeys};
 use curfew_model::command::{DisabledTasks, Event, Patch, PeriodicTask};
 use curfew_model::domain::{
-    Alg, ApiKey, AuditRecord, Idempotency, LogIndex, Moment, RevocationScope, Session,
-    SessionStatus,
+    Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
+    Timestamp,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,7 +41,7 @@ pub struct Actors {
     pub(super) shared: Arc<ActorContext>,
     /// One registry per session actor thread.
     registries: Arc<[Addr<Registry>]>,
-    keeper: Arc<Addr<Maintenance>>,
+    maintenance: Arc<Addr<Maintenance>>,
 }
 
 impl Actors {
@@ -88,12 +88,14 @@ impl Actors {
             .map(|_| shared.clone())
             .map(|shared| start_actor(settings.mailbox_max, move || Registry::new(shared)))
             .collect();
-        let of_keeper = shared.clone();
-        let keeper = start_actor(settings.mailbox_max, move || Maintenance::new(of_keeper));
+        let of_maintenance = shared.clone();
+        let maintenance = start_actor(settings.mailbox_max, move || {
+            Maintenance::new(of_maintenance)
+        });
         Self {
             shared,
             registries,
-            keeper: Arc::new(keeper),
+            maintenance: Arc::new(maintenance),
         }
     }
 
@@ -171,7 +173,7 @@ impl Actors {
         &self,
         session: &Arc<Session>,
         held: Option<HeldJwt<'_>>,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<Minted, ActError> {
         let present = self.shared.slots.get(session.rev).and_then(|live| {
             live.slot.used(now);
@@ -222,7 +224,7 @@ impl Actors {
         &self,
         session: &Session,
         held: Option<HeldJwt<'_>>,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<Minted, ActError> {
         let kept = held.and_then(|held| mint::kept(&self.shared, session, held, now));
         kept.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
@@ -245,7 +247,7 @@ impl Actors {
     pub async fn seen(
         &self,
         session: &Arc<Session>,
-        now: Moment,
+        now: Timestamp,
     ) -> Result<Arc<Session>, ActError> {
         let interval_ms = session.touch_interval_ms();
         if now.ms_since(session.last_seen_at) < interval_ms || !self.runs(PeriodicTask::Touch) {
@@ -274,7 +276,7 @@ impl Actors {
 
     /// Records that an API key was used at `now`, unless its last-used time is already recent.
     /// Never blocks.
-    pub(crate) fn key_used(&self, key: &ApiKey, now: Moment) {
+    pub(crate) fn key_used(&self, key: &ApiKey, now: Timestamp) {
         if uses::is_news(key.last_used_at, now) && self.runs(PeriodicTask::NoteApiKeys) {
             self.shared.uses.note(key.id, now);
         }
@@ -285,7 +287,7 @@ impl Actors {
         if !self.runs(PeriodicTask::Audit) {
             audit::dropped();
         } else if self.shared.audit.add(kind, record) {
-            let _ = self.keeper.try_send(keeper::WriteAudit);
+            let _ = self.maintenance.try_send(maintenance::WriteAudit);
         }
     }
 
@@ -303,7 +305,7 @@ impl Actors {
 
     /// Notifies the actors of the events from newly applied entries. Never blocks. The caller
     /// notifies the feed first.
-    pub fn told(&self, events: &[Event]) {
+    pub fn reported(&self, events: &[Event]) {
         let slots = &self.shared.slots;
         for event in events {
             match event {
@@ -345,19 +347,19 @@ impl Actors {
     }
 
     /// The number of JWTs that this node signed during the activity interval that contains `at`.
-    pub fn signed_in_step(&self, at: Moment) -> u64 {
+    pub fn signed_in_step(&self, at: Timestamp) -> u64 {
         self.shared.signed.in_step(at)
     }
 
     /// Triggers a maintenance round immediately, so that pending last-seen times are proposed
     /// before the node stops.
     pub fn hurry(&self) {
-        let _ = self.keeper.try_send(keeper::KeeperRound);
+        let _ = self.maintenance.try_send(maintenance::MaintenanceRound);
     }
 
     /// Runs one round of each registry, using `now` as the time.
     #[cfg(test)]
-    pub(super) fn registry_round(&self, now: Moment) -> impl Future<Output = ()> + use<> {
+    pub(super) fn registry_round(&self, now: Timestamp) -> impl Future<Output = ()> + use<> {
         let round = |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
         let asked = futures::future::try_join_all(self.registries.iter().map(round));
         async move { drop(asked.await.expect("the registries live")) }
@@ -365,14 +367,14 @@ impl Actors {
 
     /// Runs one maintenance round.
     #[cfg(test)]
-    pub(super) fn keeper_round(&self) -> impl Future<Output = ()> + use<> {
-        let asked = self.keeper.send(keeper::KeeperRound);
+    pub(super) fn maintenance_round(&self) -> impl Future<Output = ()> + use<> {
+        let asked = self.maintenance.send(maintenance::MaintenanceRound);
         async move { asked.await.expect("the actor is running") }
     }
 
     /// Sends a job to the session's actor. If the actor is not running, the registry on its thread
     /// starts it.
-    fn post(&self, session: &Session, now: Moment, job: SessionJob) -> Result<(), NotDone> {
+    fn post(&self, session: &Session, now: Timestamp, job: SessionJob) -> Result<(), NotDone> {
         let (rev, posted) = (session.rev, Posted::new(&self.shared.counters));
         let (job, posted) = match self.shared.slots.get(rev) {
             None => (job, posted),
@@ -398,7 +400,7 @@ impl Actors {
 
     /// Queues a last-seen time. Returns the latest time reported to the maintenance actor, or
     /// `None` if that actor's mailbox is full.
-    fn note_seen(&self, rev: LogIndex, at: Moment, interval_ms: u64) -> Option<Moment> {
+    fn note_seen(&self, rev: LogIndex, at: Timestamp, interval_ms: u64) -> Option<Timestamp> {
         let live = self.shared.slots.get(rev);
         if let Some(live) = live
             .as_ref()
@@ -408,7 +410,7 @@ impl Actors {
         }
         let posted = Posted::new(&self.shared.counters);
         if self
-            .keeper
+            .maintenance
             .try_send(NoteSeen {
                 rev,
                 at,
@@ -426,10 +428,10 @@ impl Actors {
         None
     }
 
-    async fn commit_seen(&self, rev: LogIndex, at: Moment) -> Result<Arc<Session>, ActError> {
+    async fn commit_seen(&self, rev: LogIndex, at: Timestamp) -> Result<Arc<Session>, ActError> {
         let (reply, committed) = oneshot::channel();
         let posted = Posted::new(&self.shared.counters);
-        self.keeper
+        self.maintenance
             .try_send(NoteSeen {
                 rev,
                 at,
@@ -448,7 +450,7 @@ impl Actors {
 }
 
 /// Sends a job to an actor. Returns the job if the actor has just stopped.
-fn post_to(live: &Live, now: Moment, act: PostedJob) -> Result<Option<PostedJob>, NotDone> {
+fn post_to(live: &Live, now: Timestamp, act: PostedJob) -> Result<Option<PostedJob>, NotDone> {
     live.slot.used(now);
     match live.actor.try_send(act) {
         Ok(()) => Ok(None),

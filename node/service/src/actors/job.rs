@@ -2,10 +2,10 @@
 
 use super::error::ActError;
 use super::seen::Posted;
-use super::turn::TurnWork;
+use super::turn::QueuedUpdate;
 use actix::Message;
 use curfew_crypto::tokens::Minted;
-use curfew_model::domain::{Moment, Session};
+use curfew_model::domain::{Session, Timestamp};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -14,17 +14,17 @@ pub(super) enum SessionJob {
     /// Return a JWT for this record.
     Mint {
         session: Arc<Session>,
-        now: Moment,
+        now: Timestamp,
         reply: oneshot::Sender<Result<Minted, ActError>>,
     },
     /// Remember a JWT that another node made, so that readers on this node know it too.
     Keep {
         session: Arc<Session>,
-        now: Moment,
+        now: Timestamp,
         minted: Minted,
     },
     /// Run a change of the session.
-    Turn(TurnWork),
+    Turn(QueuedUpdate),
 }
 
 /// A job as a message.

@@ -4,8 +4,8 @@ use super::proposer::Proposer;
 use curfew_consensus::propose::NotDone;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::make_key;
-use curfew_model::domain::{Alg, Keyring, Moment, SigningKeyRecord, SigningKeyState};
-use curfew_platform::dice;
+use curfew_model::domain::{Alg, Keyring, SigningKeyRecord, SigningKeyState, Timestamp};
+use curfew_platform::random;
 use std::sync::Arc;
 
 /// A new next key, and the keyring that it was made for.
@@ -34,7 +34,7 @@ pub(super) async fn successor(
 
 /// Makes a next key with this algorithm for a keyring.
 pub(super) async fn successor_for(
-    now: Moment,
+    now: Timestamp,
     keyring: Arc<Keyring>,
     alg: Alg,
     ring: Arc<SecretRing>,
@@ -48,8 +48,8 @@ pub(super) async fn successor_for(
 /// Makes a key, and encrypts its private part under the same cluster secret as the signing key's,
 /// if this node has that secret. Other nodes may not have this node's first secret yet, and must be
 /// able to decrypt the key.
-fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> SigningKeyRecord {
-    let made = make_key(ring, now, SigningKeyState::Next(()), dice::bytes(), alg);
+fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Timestamp) -> SigningKeyRecord {
+    let made = make_key(ring, now, SigningKeyState::Next(()), random::bytes(), alg);
     let rewrapped = keyring
         .signing()
         .filter(|signer| signer.wrapped.secret_id != made.wrapped.secret_id)
@@ -59,7 +59,7 @@ fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> SigningK
                 &signer.wrapped.secret_id,
                 &made.kid,
                 &private,
-                dice::bytes(),
+                random::bytes(),
             )
         });
     match rewrapped {
@@ -89,13 +89,13 @@ mod tests {
     fn a_next_key_opens_wherever_the_signer_does() {
         let keyring = first_keyring(
             &ring(&[7]),
-            Moment(0),
+            Timestamp(0),
             &Policy::default(),
             [[1; 12], [2; 12]],
         );
         let signer = keyring.signing().expect("a signer").wrapped.secret_id;
         let wrapped_by = |secrets: &[u8]| {
-            make(&ring(secrets), &keyring, Alg::Es256(()), Moment(1))
+            make(&ring(secrets), &keyring, Alg::Es256(()), Timestamp(1))
                 .wrapped
                 .secret_id
         };
@@ -110,7 +110,7 @@ mod tests {
             signer,
             "a secret that is not here cannot wrap"
         );
-        let next = make(&ring(&[8, 7]), &keyring, Alg::Es256(()), Moment(1));
+        let next = make(&ring(&[8, 7]), &keyring, Alg::Es256(()), Timestamp(1));
         assert!(ring(&[7]).unwrap(&next.kid, &next.wrapped).is_ok());
     }
 }

@@ -5,8 +5,8 @@ use super::seen::count;
 use super::shared::ActorContext;
 use super::slots::JwtSlot;
 use curfew_crypto::tokens::{HeldJwt, Mint, Minted, SigningKeys};
-use curfew_model::domain::{Moment, Policy, Session, SigningKeyRecord};
-use curfew_platform::dice;
+use curfew_model::domain::{Policy, Session, SigningKeyRecord, Timestamp};
+use curfew_platform::random;
 use curfew_telemetry::names;
 use metrics::counter;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) fn mint(
     shared: &ActorContext,
     session: &Session,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Minted, ActError> {
     let keys = shared.keys.load_full().ok_or(ActError::NoSigningKeys)?;
     let (issuer, policy) = issuer_and_policy(shared, &keys).ok_or(ActError::NoSigningKeys)?;
@@ -24,7 +24,7 @@ pub(super) fn mint(
         session,
         policy: &policy,
         now,
-        jti: dice::public_id(),
+        jti: random::public_id(),
     })?;
     count(&shared.counters.minted);
     shared.signed.add(now);
@@ -39,7 +39,7 @@ pub(super) fn kept(
     shared: &ActorContext,
     session: &Session,
     held: HeldJwt<'_>,
-    now: Moment,
+    now: Timestamp,
 ) -> Option<Minted> {
     let keys = shared.keys.load_full()?;
     let (issuer, policy) = issuer_and_policy(shared, &keys)?;
@@ -87,7 +87,7 @@ pub(super) fn mint_into(
     slot: &JwtSlot,
     shared: &ActorContext,
     session: &Session,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Minted, ActError> {
     if let Some(minted) = serving(slot, shared, session, now) {
         count(&shared.counters.shared);
@@ -103,7 +103,7 @@ pub(super) fn serving(
     slot: &JwtSlot,
     shared: &ActorContext,
     session: &Session,
-    now: Moment,
+    now: Timestamp,
 ) -> Option<Minted> {
     let keys = shared.keys.load();
     slot.serving(session, keys.as_ref()?.signing_kid()?, now)
@@ -120,7 +120,7 @@ mod tests {
             kid: "a".to_owned(),
             alg: curfew_model::domain::Alg::Es256(()),
             state: SigningKeyState::Verifying(()),
-            created_at: Moment(0),
+            created_at: Timestamp(0),
             signs_from: None,
             signed_until: None,
             unpublished_at: None,

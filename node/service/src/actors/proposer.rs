@@ -3,7 +3,7 @@
 use curfew_consensus::propose::{Done, ProposeError};
 use curfew_consensus::raft::Cluster;
 use curfew_model::command::Command;
-use curfew_model::domain::{CommandId, Idempotency, Moment};
+use curfew_model::domain::{CommandId, Idempotency, Timestamp};
 use curfew_state::View;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -27,7 +27,7 @@ pub trait Proposer: Send + Sync + 'static {
         self.propose_keyed(id, command, None)
     }
     /// Cluster time.
-    fn now(&self) -> Moment;
+    fn now(&self) -> Timestamp;
     /// The state of this node.
     fn view(&self) -> &View;
     /// Whether this node is the leader.
@@ -45,7 +45,7 @@ impl Proposer for Cluster {
         async move { cluster.propose_keyed(id, command, idempotency).await }.boxed()
     }
 
-    fn now(&self) -> Moment {
+    fn now(&self) -> Timestamp {
         self.now()
     }
 

@@ -8,7 +8,7 @@ use super::session::SessionActor;
 use super::shared::ActorContext;
 use super::slots::{JwtSlot, Live};
 use actix::{Actor, Context, Handler, Message};
-use curfew_model::domain::{LogIndex, Moment, SessionStatus};
+use curfew_model::domain::{LogIndex, SessionStatus, Timestamp};
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -26,7 +26,7 @@ const NEARLY_FULL_EIGHTHS: usize = 7;
 /// actor, the job runs without one.
 pub(super) struct Wake {
     pub(super) rev: LogIndex,
-    pub(super) now: Moment,
+    pub(super) now: Timestamp,
     pub(super) job: SessionJob,
     pub(super) posted: Posted,
 }
@@ -36,7 +36,7 @@ impl Message for Wake {
 }
 
 /// Looks for actors that can stop.
-pub(super) struct RegistryRound(pub(super) Moment);
+pub(super) struct RegistryRound(pub(super) Timestamp);
 
 impl Message for RegistryRound {
     type Result = ();
@@ -50,7 +50,7 @@ pub(super) struct Registry {
     /// The value of [`ActorContext::sweeps`] in the last round.
     sweeps_done: u64,
     /// The actors that may be stopped to make room, the longest idle first.
-    may_go: VecDeque<(Moment, LogIndex)>,
+    may_go: VecDeque<(Timestamp, LogIndex)>,
 }
 
 impl Registry {
@@ -63,7 +63,7 @@ impl Registry {
         }
     }
 
-    fn wake(&mut self, rev: LogIndex, now: Moment) -> Option<Arc<Live>> {
+    fn wake(&mut self, rev: LogIndex, now: Timestamp) -> Option<Arc<Live>> {
         if let Some(live) = self.shared.slots.get(rev) {
             return Some(live);
         }
@@ -86,7 +86,7 @@ impl Registry {
         Some(live)
     }
 
-    fn round(&mut self, now: Moment) {
+    fn round(&mut self, now: Timestamp) {
         self.actors.retain(|_, live| live.strong_count() > 0);
         let sweeps = self.shared.sweeps.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.sweeps_done, sweeps) != sweeps {
@@ -113,7 +113,7 @@ impl Registry {
     }
 
     /// Stops the actors whose sessions have ended, after a revocation of many sessions.
-    fn end_the_ended(&self, now: Moment) {
+    fn end_the_ended(&self, now: Timestamp) {
         for &rev in self.actors.keys() {
             let ended = {
                 let state = self.shared.proposer.view().read();

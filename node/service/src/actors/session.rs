@@ -5,7 +5,7 @@ use super::job::{PostedJob, SessionJob};
 use super::mint::{mint_into, serving};
 use super::shared::ActorContext;
 use super::slots::JwtSlot;
-use super::turn::TurnWork;
+use super::turn::QueuedUpdate;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const TURNS_MAX: usize = 64;
 pub(super) struct SessionActor {
     shared: Arc<ActorContext>,
     slot: Arc<JwtSlot>,
-    waiting: VecDeque<TurnWork>,
+    waiting: VecDeque<QueuedUpdate>,
     running: bool,
 }
 
@@ -33,7 +33,7 @@ impl SessionActor {
         }
     }
 
-    fn enqueue(&mut self, turn: TurnWork, ctx: &mut Context<Self>) {
+    fn enqueue(&mut self, turn: QueuedUpdate, ctx: &mut Context<Self>) {
         if self.waiting.len() >= TURNS_MAX {
             return;
         }

@@ -1,6 +1,6 @@
 //! Counts the JWTs that this node signed in each interval of the last hour.
 
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_state::{ACTIVITY_STEP_MS, ACTIVITY_STEPS};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +12,7 @@ impl SignedJwts {
         Self(Mutex::new(vec![(0, 0); ACTIVITY_STEPS]))
     }
 
-    pub(super) fn add(&self, now: Moment) {
+    pub(super) fn add(&self, now: Timestamp) {
         let (step, place) = step_of(now);
         let mut ring = self.lock();
         let (counted, count) = ring[place];
@@ -20,7 +20,7 @@ impl SignedJwts {
     }
 
     /// The count of the step that contains this moment.
-    pub(super) fn in_step(&self, at: Moment) -> u64 {
+    pub(super) fn in_step(&self, at: Timestamp) -> u64 {
         let (step, place) = step_of(at);
         let (counted, count) = self.lock()[place];
         if counted == step { count } else { 0 }
@@ -32,7 +32,7 @@ impl SignedJwts {
 }
 
 /// The number of a moment's step, and its place in the ring.
-fn step_of(at: Moment) -> (u64, usize) {
+fn step_of(at: Timestamp) -> (u64, usize) {
     let step = at.0 / ACTIVITY_STEP_MS;
     (step, (step % ACTIVITY_STEPS as u64) as usize)
 }
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn step_replaces_the_one_an_hour_before() {
-        let (signed, at) = (SignedJwts::new(), Moment(7_200_000));
+        let (signed, at) = (SignedJwts::new(), Timestamp(7_200_000));
         let hour_later = at.plus_ms(3_600_000);
         signed.add(at);
         signed.add(at.plus_ms(9_999));

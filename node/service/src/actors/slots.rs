@@ -6,7 +6,7 @@ use super::seen::{Counters, count};
 use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use curfew_crypto::tokens::Minted;
-use curfew_model::domain::{LogIndex, Moment, Session};
+use curfew_model::domain::{LogIndex, Session, Timestamp};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -27,7 +27,7 @@ pub(super) struct JwtSlot {
 }
 
 impl JwtSlot {
-    pub(super) fn new(now: Moment) -> Self {
+    pub(super) fn new(now: Timestamp) -> Self {
         Self {
             last_used: AtomicU64::new(now.0),
             ..Self::default()
@@ -39,7 +39,7 @@ impl JwtSlot {
         &self,
         session: &Session,
         signing_kid: &str,
-        now: Moment,
+        now: Timestamp,
     ) -> Option<Minted> {
         let minted = self.minted.load();
         let minted = minted.as_ref()?;
@@ -61,19 +61,19 @@ impl JwtSlot {
         self.minted.store(None);
     }
 
-    pub(super) fn used(&self, now: Moment) {
+    pub(super) fn used(&self, now: Timestamp) {
         self.last_used.fetch_max(now.0, Ordering::Relaxed);
     }
 
-    fn last_used(&self) -> Moment {
-        Moment(self.last_used.load(Ordering::Relaxed))
+    fn last_used(&self) -> Timestamp {
+        Timestamp(self.last_used.load(Ordering::Relaxed))
     }
 
     /// Whether the caller must report this last-seen time to the maintenance actor. If so, the slot
     /// marks it as reported.
-    pub(super) fn to_note(&self, now: Moment, interval_ms: u64) -> bool {
+    pub(super) fn to_note(&self, now: Timestamp, interval_ms: u64) -> bool {
         let noted = self.noted.load(Ordering::Relaxed);
-        let due = now.ms_since(Moment(noted)) >= interval_ms;
+        let due = now.ms_since(Timestamp(noted)) >= interval_ms;
         due && self
             .noted
             .compare_exchange(noted, now.0, Ordering::Relaxed, Ordering::Relaxed)
@@ -81,8 +81,8 @@ impl JwtSlot {
     }
 
     /// The last-seen time most recently reported to the maintenance actor, or 0 if there is none.
-    pub(super) fn noted(&self) -> Moment {
-        Moment(self.noted.load(Ordering::Relaxed))
+    pub(super) fn noted(&self) -> Timestamp {
+        Timestamp(self.noted.load(Ordering::Relaxed))
     }
 
     /// Records that the report to the maintenance actor failed, so that the next one is sent.
@@ -91,7 +91,7 @@ impl JwtSlot {
     }
 
     /// When the actor was last used; `None` while it has changes to run.
-    pub(super) fn idle_since(&self) -> Option<Moment> {
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
         (self.turns.load(Ordering::SeqCst) == 0).then(|| self.last_used())
     }
 }
@@ -172,7 +172,7 @@ impl Slots {
     }
 
     /// Stops an actor, unless it was used after `idle_since` or has changes to run.
-    pub(super) fn sleep(&self, rev: LogIndex, idle_since: Moment) -> bool {
+    pub(super) fn sleep(&self, rev: LogIndex, idle_since: Timestamp) -> bool {
         let slept = self.remove(rev, |slot| slot.idle_since() == Some(idle_since));
         if slept {
             count(&self.counters.slept);

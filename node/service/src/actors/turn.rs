@@ -5,7 +5,7 @@ use super::proposer::Proposer;
 use curfew_consensus::propose::{Done, ProposeError};
 use curfew_model::command::{Command, Outcome, Patch, Refusal};
 use curfew_model::domain::{Idempotency, LogIndex, Session};
-use curfew_platform::dice;
+use curfew_platform::random;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,15 +32,15 @@ pub(crate) enum PatchError<E> {
 }
 
 /// The work of a turn. Once started, it runs to its end. If it never starts, nothing was changed.
-pub(super) type TurnWork = BoxFuture<'static, ()>;
+pub(super) type QueuedUpdate = BoxFuture<'static, ()>;
 
 /// Waits for the result of a turn.
-pub(super) struct TurnResult<T> {
+pub(super) struct UpdateResult<T> {
     ending: oneshot::Receiver<T>,
     begun: Arc<AtomicBool>,
 }
 
-impl<T> TurnResult<T> {
+impl<T> UpdateResult<T> {
     /// The result of the turn. Without one, the error says whether the turn had started.
     pub(super) async fn ending(self) -> Result<T, bool> {
         self.ending
@@ -52,7 +52,7 @@ impl<T> TurnResult<T> {
 /// Makes a turn that sends its result to the waiting caller. It runs in the caller's span.
 pub(super) fn turn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
-) -> (TurnWork, TurnResult<T>) {
+) -> (QueuedUpdate, UpdateResult<T>) {
     let (tell, ending) = oneshot::channel();
     let begun = Arc::new(AtomicBool::new(false));
     let begins = begun.clone();
@@ -63,7 +63,7 @@ pub(super) fn turn<T: Send + 'static>(
     };
     (
         Box::pin(turn.in_current_span()),
-        TurnResult { ending, begun },
+        UpdateResult { ending, begun },
     )
 }
 
@@ -79,11 +79,11 @@ pub(super) async fn change<E>(
     let mut present = session;
     let (mut tries, began) = (1, proposer.now());
     loop {
-        present = at_present(&*proposer, present.rev).unwrap_or(present);
+        present = current_session(&*proposer, present.rev).unwrap_or(present);
         let patch = wish(&present).map_err(PatchError::Unwanted)?;
         let done = proposer
             .propose_keyed(
-                dice::command_id(),
+                random::command_id(),
                 Command::Patch(patch),
                 idempotency.clone(),
             )
@@ -96,6 +96,6 @@ pub(super) async fn change<E>(
     }
 }
 
-fn at_present(proposer: &dyn Proposer, rev: LogIndex) -> Option<Arc<Session>> {
+fn current_session(proposer: &dyn Proposer, rev: LogIndex) -> Option<Arc<Session>> {
     proposer.view().read().session_by_rev(rev)
 }

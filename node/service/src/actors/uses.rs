@@ -1,19 +1,19 @@
 //! API key uses on this node that have not been reported yet.
 
 use curfew_model::command::NoteApiKeys;
-use curfew_model::domain::{ApiKeyId, Moment};
+use curfew_model::domain::{ApiKeyId, Timestamp};
 use curfew_state::{API_KEY_NOTE_INTERVAL_MS, API_KEYS_NOTED_MAX, State};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 /// When each API key was last used. Holds at most as many keys as fit into one log entry.
 #[derive(Default)]
-pub(super) struct Uses(Mutex<BTreeMap<ApiKeyId, Moment>>);
+pub(super) struct Uses(Mutex<BTreeMap<ApiKeyId, Timestamp>>);
 
 impl Uses {
     /// Notes that a key was used. Keeps only the latest time. If there is no room, the key is noted
     /// when it is used again.
-    pub(super) fn note(&self, id: ApiKeyId, at: Moment) {
+    pub(super) fn note(&self, id: ApiKeyId, at: Timestamp) {
         let mut used = self.lock();
         if used.len() < API_KEYS_NOTED_MAX || used.contains_key(&id) {
             let noted = used.entry(id).or_default();
@@ -25,7 +25,7 @@ impl Uses {
     /// time; `None` if none is left.
     pub(super) fn batch(&self, state: &State) -> Option<NoteApiKeys> {
         let used = std::mem::take(&mut *self.lock());
-        let is_news = |(id, at): &(ApiKeyId, Moment)| {
+        let is_news = |(id, at): &(ApiKeyId, Timestamp)| {
             state
                 .api_key(*id)
                 .is_some_and(|key| is_news(key.last_used_at, *at))
@@ -42,7 +42,7 @@ impl Uses {
             .for_each(|(id, at)| self.note(id, at));
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ApiKeyId, Moment>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ApiKeyId, Timestamp>> {
         self.0
             .lock()
             .expect("nothing panics while it holds the uses")
@@ -50,7 +50,7 @@ impl Uses {
 }
 
 /// Whether a use at `at` is late enough after the noted one to be reported.
-pub(super) fn is_news(noted: Option<Moment>, at: Moment) -> bool {
+pub(super) fn is_news(noted: Option<Timestamp>, at: Timestamp) -> bool {
     noted.is_none_or(|noted| at >= noted.plus_ms(API_KEY_NOTE_INTERVAL_MS))
 }
 
@@ -60,17 +60,17 @@ mod tests {
 
     #[test]
     fn use_is_reported_again_after_a_minute() {
-        assert!(is_news(None, Moment(0)));
+        assert!(is_news(None, Timestamp(0)));
         assert!(!is_news(
-            Some(Moment(5)),
-            Moment(5 + API_KEY_NOTE_INTERVAL_MS - 1)
+            Some(Timestamp(5)),
+            Timestamp(5 + API_KEY_NOTE_INTERVAL_MS - 1)
         ));
         assert!(is_news(
-            Some(Moment(5)),
-            Moment(5 + API_KEY_NOTE_INTERVAL_MS)
+            Some(Timestamp(5)),
+            Timestamp(5 + API_KEY_NOTE_INTERVAL_MS)
         ));
         assert!(
-            !is_news(Some(Moment(5)), Moment(0)),
+            !is_news(Some(Timestamp(5)), Timestamp(0)),
             "time that goes back is no news"
         );
     }
@@ -81,7 +81,7 @@ mod tests {
         for n in 0..=API_KEYS_NOTED_MAX as u64 {
             let mut id = [0; 12];
             id[..8].copy_from_slice(&n.to_be_bytes());
-            uses.note(ApiKeyId(id), Moment(n));
+            uses.note(ApiKeyId(id), Timestamp(n));
         }
         assert_eq!(uses.lock().len(), API_KEYS_NOTED_MAX);
         assert_eq!(

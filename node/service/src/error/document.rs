@@ -1,7 +1,7 @@
 //! The JSON representation of an error, which every listener uses.
 
 use super::{Kind, Problem};
-use curfew_platform::dice;
+use curfew_platform::random;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
 /// A complete HTTP 400 response for an HTTP client that connected to the wrong kind of port.
 pub fn http_refusal(detail: &str) -> String {
     let problem = Problem::new(Kind::InvalidRequest, detail);
-    let body = problem_document(&problem, problem.kind().status(), &dice::request_id());
+    let body = problem_document(&problem, problem.kind().status(), &random::request_id());
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nConnection: close\r\nContent-Length: ";
     format!("{head}{}\r\n\r\n{body}", body.len())
 }

@@ -11,7 +11,7 @@ use curfew_consensus::raft::{BarrierError, CatchUpError, InitError, MembershipEr
 use curfew_crypto::tokens::{MINTED_MAX_BYTES, MintError};
 use curfew_model::command::CounterFault;
 use curfew_model::command::Refusal;
-use curfew_model::domain::{Cause, Moment, SessionId, SessionStatus, StateLimit};
+use curfew_model::domain::{Cause, SessionId, SessionStatus, StateLimit, Timestamp};
 use curfew_platform::clock::ACCEPT_COMMAND;
 
 const LOG_TARGET: &str = "curfew_api::error::problems";
@@ -129,8 +129,8 @@ impl From<AckError> for Problem {
                 Kind::UnknownSubscriber,
                 "this API key has no open stream with this subscriber ID; use the ID from the stream's hello event",
             ),
-            AckError::Ahead { told, .. } => Self::field(format!(
-                "index must be at most {told}, the last index that was published"
+            AckError::Ahead { reported, .. } => Self::field(format!(
+                "index must be at most {reported}, the last index that was published"
             )),
         }
     }
@@ -294,7 +294,7 @@ pub(crate) fn must_be_active(status: &SessionStatus) -> Result<(), Problem> {
     }
 }
 
-fn expired(idle: bool, at: Moment) -> Problem {
+fn expired(idle: bool, at: Timestamp) -> Problem {
     let what = if idle {
         "idle timeout"
     } else {
@@ -402,7 +402,7 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
             format!("the limit {bound} has been reached; no changes were made. Retry later"),
         ),
         Refusal::CommandTooOld(()) => too_old(),
-        Refusal::TicketClosed(()) => ProposeError::Unknown.into(),
+        Refusal::SequenceIdClosed(()) => ProposeError::Unknown.into(),
         Refusal::UnknownApplication(()) => Problem::new(
             Kind::UnknownApplication,
             "there is no such application; `curfew applications list` shows the applications that have been added",
@@ -550,7 +550,7 @@ pub(crate) fn surprise(command: &'static str) -> Problem {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_model::domain::{Ending, Expired, Moment};
+    use curfew_model::domain::{Ending, Expired, Timestamp};
     use std::sync::Arc;
 
     fn status(problem: impl Into<Problem>) -> (u16, &'static str) {
@@ -646,7 +646,7 @@ mod tests {
 
     fn ending() -> Ending {
         Ending {
-            at: Moment(0),
+            at: Timestamp(0),
             index: 9,
             cause: curfew_model::domain::Cause::Expired(Expired { idle: false }),
         }

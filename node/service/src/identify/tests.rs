@@ -19,7 +19,7 @@ fn cluster_root_key_replaces_the_nodes_own() {
             api_key: None,
         };
         known
-            .identify(&root, Moment(0))
+            .identify(&root, Timestamp(0))
             .map_err(|p| (p.kind(), p.detail().to_owned()))
     };
     let caller = Caller {
@@ -67,11 +67,11 @@ fn expired_and_replaced_keys_are_refused() {
         hash: hash("present"),
         previous: Some(PreviousApiKey {
             hash: hash("previous"),
-            until: Moment(2_000),
+            until: Timestamp(2_000),
         }),
-        created_at: Moment(500),
-        rotated_at: Some(Moment(1_000)),
-        expires_at: Some(Moment(9_000)),
+        created_at: Timestamp(500),
+        rotated_at: Some(Timestamp(1_000)),
+        expires_at: Some(Timestamp(9_000)),
         last_used_at: None,
         created_by: "root".to_owned(),
     });
@@ -82,7 +82,7 @@ fn expired_and_replaced_keys_are_refused() {
             api_key: Some(key.clone()),
         };
         known
-            .identify(&hash(text), Moment(now))
+            .identify(&hash(text), Timestamp(now))
             .map_err(|problem| (problem.kind(), problem.detail().to_owned()))
     };
     let caller = identify("present", 8_999).expect("good");

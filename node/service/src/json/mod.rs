@@ -11,7 +11,7 @@ mod typed;
 pub use text::{holds_credential, is_jwt, printable};
 
 use crate::error::{Kind, Problem};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::{
@@ -152,7 +152,7 @@ pub struct Nothing {}
 /// A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[schemars(transparent, rename = "At")]
-pub struct DateTime(#[schemars(with = "String", extend("format" = "date-time"))] pub Moment);
+pub struct DateTime(#[schemars(with = "String", extend("format" = "date-time"))] pub Timestamp);
 
 impl Serialize for DateTime {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -164,7 +164,7 @@ impl<'de> Deserialize<'de> for DateTime {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let expected = &"an RFC 3339 time such as 2026-01-01T10:00:00.000Z";
         let text = String::deserialize(deserializer)?;
-        Moment::from_rfc3339(&text)
+        Timestamp::from_rfc3339(&text)
             .map(Self)
             .ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), expected))
     }

@@ -44,7 +44,7 @@ pub(super) struct AllowedAddresses {
 }
 
 impl AllowedAddresses {
-    pub(super) fn judge(&self, address: IpAddr) -> Result<(), CallError> {
+    pub(super) fn evaluate(&self, address: IpAddr) -> Result<(), CallError> {
         let address = match address {
             // NAT64 leads to the IPv4 address in the last bits.
             IpAddr::V6(it) if it.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
@@ -69,9 +69,9 @@ impl AllowedAddresses {
         let found = wait::timeout(LOOK_UP_WAIT_MAX, (self.look_up)(name.to_owned())).await;
         let mut found = found.ok().and_then(Result::ok).ok_or_else(unknown)?;
         let first = *found.first().ok_or_else(unknown)?;
-        found.retain(|address| self.judge(*address).is_ok());
+        found.retain(|address| self.evaluate(*address).is_ok());
         if found.is_empty() {
-            self.judge(first)?;
+            self.evaluate(first)?;
         }
         Ok(found)
     }

@@ -117,7 +117,7 @@ impl Outbound {
         let url = url.ok_or(CallError::Url)?;
         let host = url.host_str().ok_or(CallError::Url)?;
         if let Ok(address) = host.trim_matches(['[', ']']).parse() {
-            self.allowed(&url).judge(address)?;
+            self.allowed(&url).evaluate(address)?;
         }
         Ok(url)
     }

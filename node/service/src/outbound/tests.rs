@@ -62,26 +62,26 @@ fn response(head: &str, body: &str) -> String {
 #[test]
 fn only_global_addresses_with_https_are_allowed() {
     let client = client(&["10.1.0.0/16"], &[]);
-    let judged = |url: String| client.parse(&url).map(drop);
+    let evaluated = |url: String| client.parse(&url).map(drop);
     let internal = "0 127.1 0x7f000001 2130706433 10.2.0.1 100.100.0.1 169.254.1.1 172.31.0.1 \
         192.168.0.1 224.0.0.1 255.255.255.255 [::] [::1] [::ffff:127.0.0.1] [::127.0.0.1] \
         [64:ff9b::10.2.0.1] [64:ff9b:1::1] [2002:7f00:1::] [2001::1] [fd00::1] [fe80::1] [ff02::1]";
     for host in internal.split(' ') {
         assert_eq!(
-            judged(format!("https://{host}/")),
+            evaluated(format!("https://{host}/")),
             Err(CallError::Internal),
             "{host}"
         );
     }
     for host in ["11.0.0.1", "172.32.0.1", "[2600::1]", "[64:ff9b::11.0.0.1]"] {
-        assert_eq!(judged(format!("https://{host}/")), Ok(()), "{host}");
+        assert_eq!(evaluated(format!("https://{host}/")), Ok(()), "{host}");
         assert_eq!(
-            judged(format!("http://{host}/")),
+            evaluated(format!("http://{host}/")),
             Err(CallError::NotEncrypted),
             "{host}"
         );
     }
-    assert_eq!(judged("http://10.1.2.3/".to_owned()), Ok(()));
+    assert_eq!(evaluated("http://10.1.2.3/".to_owned()), Ok(()));
     for url in [
         "",
         "crm",
@@ -89,7 +89,7 @@ fn only_global_addresses_with_https_are_allowed() {
         "https://a:b@crm.test/",
         "https://crm.test/#a",
     ] {
-        assert_eq!(judged(url.to_owned()), Err(CallError::Url), "{url}");
+        assert_eq!(evaluated(url.to_owned()), Err(CallError::Url), "{url}");
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::audit::open;
 use crate::error::Problem;
 use curfew_crypto::tokens::ForeignJwt;
-use curfew_model::domain::{Moment, PROVIDER_LEEWAY_MS, Provider, Subject};
+use curfew_model::domain::{PROVIDER_LEEWAY_MS, Provider, Subject, Timestamp};
 use serde_json::{Map, Value};
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
@@ -20,7 +20,7 @@ pub(super) type Claims = Map<String, Value>;
 pub(super) struct ReportedLogout {
     pub(super) sub: Option<String>,
     pub(super) sid: Option<String>,
-    pub(super) at: Moment,
+    pub(super) at: Timestamp,
     /// What has happened, as in "logout at the provider".
     pub(super) cause: &'static str,
 }
@@ -42,7 +42,7 @@ impl ReportedLogout {
 pub(super) fn logout(
     provider: &Provider,
     jwt: &ForeignJwt,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<ReportedLogout, Problem> {
     let claims = jwt.claims();
     if jwt
@@ -96,8 +96,8 @@ pub(super) fn subjects_for(provider: &Provider, claims: &Claims) -> Vec<Subject>
 pub(super) fn issued(
     claims: &Claims,
     (issuer, audience): (&str, &str),
-    now: Moment,
-) -> Result<Moment, Problem> {
+    now: Timestamp,
+) -> Result<Timestamp, Problem> {
     if claims.get("iss").is_none_or(|it| it != issuer) {
         return Err(refused(
             "invalid_issuer",
@@ -127,7 +127,11 @@ pub(super) fn is_for(claims: &Claims, audience: &str) -> bool {
 }
 
 /// A time that is not ahead. A logout from the future would refuse the user's logins until then.
-pub(super) fn past(claims: &Claims, name: &str, now: Moment) -> Result<Option<Moment>, Problem> {
+pub(super) fn past(
+    claims: &Claims,
+    name: &str,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, Problem> {
     match time(claims, name)? {
         Some(at) if at.ms_since(now) > PROVIDER_LEEWAY_MS => Err(invalid(&format!(
             "{name} is more than 60 s in the future; compare the clocks of the provider and the cluster"
@@ -141,7 +145,7 @@ pub(super) fn past(claims: &Claims, name: &str, now: Moment) -> Result<Option<Mo
     clippy::cast_sign_loss,
     reason = "the cast saturates"
 )]
-pub(super) fn time(claims: &Claims, name: &str) -> Result<Option<Moment>, Problem> {
+pub(super) fn time(claims: &Claims, name: &str) -> Result<Option<Timestamp>, Problem> {
     let Some(value) = claims.get(name).filter(|it| !it.is_null()) else {
         return Ok(None);
     };
@@ -152,7 +156,7 @@ pub(super) fn time(claims: &Claims, name: &str) -> Result<Option<Moment>, Proble
     } else {
         number
     };
-    Ok(Some(Moment(0).plus_ms(ms as u64)))
+    Ok(Some(Timestamp(0).plus_ms(ms as u64)))
 }
 
 /// An id. Some providers write that of a user as a number.

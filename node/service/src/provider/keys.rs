@@ -26,18 +26,23 @@ impl Service {
         check: &mut SignatureCheck<'_>,
     ) -> Signature {
         let set = self.provider_keys.key_set(source);
-        let signature = check.judge(&set);
+        let signature = check.evaluate(&set);
         if matches!(signature, Signature::Valid | Signature::Invalid) {
             return signature;
         }
         let _turn = set.turn.lock().await;
         let (now, asked_at) = (self.clock.boot(), lock(&set.known).asked_at);
         let may_ask = asked_at.is_none_or(|at| now.ms_since(at) >= ASKED_INTERVAL_MS);
-        if may_ask && matches!(check.judge(&set), Signature::Doubtful | Signature::Unknown) {
+        if may_ask
+            && matches!(
+                check.evaluate(&set),
+                Signature::Doubtful | Signature::Unknown
+            )
+        {
             lock(&set.known).asked_at = Some(now);
             self.refresh(source, &set).await;
         }
-        check.judge(&set)
+        check.evaluate(&set)
     }
 
     /// How long until a token may cause the next fetch.

@@ -6,7 +6,7 @@ use crate::call::ServiceCall;
 use crate::error::Problem;
 use curfew_crypto::tokens::ForeignJwt;
 use curfew_model::domain::{
-    ID_TOKEN_AGE_MAX_MS, Link, Moment, PROVIDER_LEEWAY_MS, Provider, check_user_id,
+    ID_TOKEN_AGE_MAX_MS, Link, PROVIDER_LEEWAY_MS, Provider, Timestamp, check_user_id,
 };
 use curfew_telemetry::names;
 use std::collections::BTreeSet;
@@ -74,7 +74,7 @@ impl ServiceCall<'_> {
 pub(crate) fn stored_login(
     providers: &[Arc<Provider>],
     (key, value): (&[u8], &[u8]),
-    now: Moment,
+    now: Timestamp,
 ) -> Option<ProviderLogin> {
     let own: BTreeSet<_> = providers
         .iter()
@@ -91,7 +91,7 @@ pub(crate) fn stored_login(
     };
     // A token from the future must not hide its session from a logout.
     if login.link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
-        login.link.issued_at = Moment(now.unix_seconds() * 1000);
+        login.link.issued_at = Timestamp(now.unix_seconds() * 1000);
     }
     Some(login)
 }

@@ -18,8 +18,8 @@ use curfew_crypto::tokens::ForeignJwt;
 use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
 use curfew_model::command::{Command, NoteProvider, PeriodicTask, Refusal};
 use curfew_model::domain::{
-    Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
-    RefusalKind, StreamStatus, UnlinkedSessions,
+    Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, ProviderLogout, RefusalKind,
+    StreamStatus, Timestamp, UnlinkedSessions,
 };
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_state::AddedProvider;
@@ -153,7 +153,7 @@ impl Service {
             }
         };
         let mut unfinished = UnfinishedLogouts::new(self, &provider.name, &logouts);
-        if check.judge(&self.provider_keys.key_set(&source)) != Signature::Valid {
+        if check.evaluate(&self.provider_keys.key_set(&source)) != Signature::Valid {
             let _place = waiting_place().ok_or(NotDone::Overloaded("provider_tokens_max"))?;
             if let Err(problem) = self.must_be_signed(added, &source, check, reply).await {
                 if problem.kind() != Kind::ProviderKeysMissing {
@@ -372,16 +372,16 @@ impl Service {
     }
 
     fn may_tell(&self, added: &AddedProvider, is_note: bool) -> bool {
-        let (now, told) = (self.clock.boot(), self.provider_limits.told.lock());
-        let mut told = told.unwrap_or_else(PoisonError::into_inner);
-        told.retain(|_, at| now.ms_since(*at) < NOTE_INTERVAL_MS);
-        let is_first = !told.contains_key(&(added.index, is_note));
-        told.entry((added.index, is_note)).or_insert(now);
+        let (now, reported) = (self.clock.boot(), self.provider_limits.reported.lock());
+        let mut reported = reported.unwrap_or_else(PoisonError::into_inner);
+        reported.retain(|_, at| now.ms_since(*at) < NOTE_INTERVAL_MS);
+        let is_first = !reported.contains_key(&(added.index, is_note));
+        reported.entry((added.index, is_note)).or_insert(now);
         is_first
     }
 }
 
-fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Moment) -> ProviderLogout {
+fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Timestamp) -> ProviderLogout {
     let provider = &added.provider;
     // The cluster may have forgotten a token of this age, so a replay must reach no later session.
     let is_old = now.ms_since(reported.at) > ID_TOKEN_AGE_MAX_MS;

@@ -3,7 +3,7 @@
 use super::claims::{self, ReportedLogout, id, invalid};
 use crate::error::Problem;
 use curfew_crypto::tokens::ForeignJwt;
-use curfew_model::domain::{Moment, Provider, SignalStream, StreamStatus};
+use curfew_model::domain::{Provider, SignalStream, StreamStatus, Timestamp};
 use serde_json::Value;
 
 const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";
@@ -25,7 +25,7 @@ pub(super) fn logouts(
     provider: &Provider,
     stream: &SignalStream,
     jwt: &ForeignJwt,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Vec<ReportedLogout>, Problem> {
     let claims = jwt.claims();
     if jwt.typ().is_none_or(|it| it != "secevent+jwt") {

@@ -2,7 +2,7 @@ use super::{claims, link, signals};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};
-use curfew_model::domain::{Moment, Provider, SignalStream};
+use curfew_model::domain::{Provider, SignalStream, Timestamp};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -49,13 +49,13 @@ fn token(typ: &str, changes: &Value) -> String {
 
 fn logout(typ: &str, changes: &Value) -> Result<(), String> {
     let jwt = ForeignJwt::decode(&token(typ, changes)).unwrap();
-    let read = claims::logout(&provider(), &jwt, Moment(NOW * 1000));
+    let read = claims::logout(&provider(), &jwt, Timestamp(NOW * 1000));
     read.map(drop).map_err(|it| it.detail().to_owned())
 }
 
 /// `sub/sid/milliseconds before now` of each logout, or the error.
 fn signal(changes: &Value) -> String {
-    let (provider, now) = (provider(), Moment(NOW * 1000));
+    let (provider, now) = (provider(), Timestamp(NOW * 1000));
     let jwt = ForeignJwt::decode(&token("application/secevent+jwt", changes)).unwrap();
     match signals::logouts(&provider, provider.signals.as_ref().unwrap(), &jwt, now) {
         Ok(all) => {
@@ -142,7 +142,7 @@ fn signals_name_users_and_sessions_in_many_forms() {
 
 #[test]
 fn id_token_counts_only_at_its_places() {
-    let (providers, now) = ([Arc::new(provider())], Moment(NOW * 1000));
+    let (providers, now) = ([Arc::new(provider())], Timestamp(NOW * 1000));
     let found =
         |value: Value| link::stored_login(&providers, (b"key", value.to_string().as_bytes()), now);
     let id_token = token(
@@ -194,7 +194,7 @@ fn id_token_of_allauth_is_linked() {
     let value = json!({"_auth_user_id": "1", "socialaccount_openid_connect_sessions": {
         "keycloak": {"id_token": token("JWT", &json!({})), "sub": "ada"},
     }});
-    let (value, now) = (value.to_string(), Moment(NOW * 1000));
+    let (value, now) = (value.to_string(), Timestamp(NOW * 1000));
     let login = link::stored_login(&[Arc::new(provider())], (b"key", value.as_bytes()), now);
     assert_eq!(login.unwrap().link, provider().link("ada", None, now));
 }

@@ -15,7 +15,7 @@ use crate::node::Service;
 use crate::scope::ApiScope;
 use curfew_crypto::tokens::{HeldJwt, Minted};
 use curfew_model::command::{Command, Extend, Outcome, Refusal, Replayed};
-use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
+use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp};
 use curfew_state::SessionData;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub struct Authenticated {
     pub minted: Option<Minted>,
     pub data: Option<SessionData>,
     /// When the credential expires, assuming that its session stays active.
-    pub until: Moment,
+    pub until: Timestamp,
     pub extended: Option<Extended>,
 }
 
@@ -210,7 +210,7 @@ fn held_jwt<'a>(
 
 /// The error for a rejected extension. Because the request presents a credential, an unknown or
 /// ended session returns 401.
-fn refused_credential(refusal: Refusal, now: Moment) -> Problem {
+fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(
             Kind::SessionNotFound,
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn extension_of_an_ended_session_is_401() {
         let ending = Ending {
-            at: Moment(0),
+            at: Timestamp(0),
             index: 9,
             cause: Cause::Expired(Expired { idle: false }),
         };
@@ -243,7 +243,7 @@ mod tests {
             ..session()
         });
         let refused = |refusal| {
-            let kind = refused_credential(refusal, Moment(0)).kind();
+            let kind = refused_credential(refusal, Timestamp(0)).kind();
             (kind.status(), kind.code())
         };
         assert_eq!(
@@ -259,7 +259,7 @@ mod tests {
             (401, "session_revoked"),
             "by a cut-off that is not in the record yet"
         );
-        let cap = refused_credential(Refusal::AboveCap(60_000), Moment(0));
+        let cap = refused_credential(Refusal::AboveCap(60_000), Timestamp(0));
         assert!(
             cap.kind() == Kind::AbovePolicyCap
                 && cap.detail().contains("extend_seconds may be at most 60")

@@ -12,7 +12,7 @@ use crate::write::AppliedWrite;
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::command::{Outcome, Patch, Refusal};
 use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::FACTORS_MAX;
 use serde_json::{Map, Value};
 
@@ -47,7 +47,7 @@ impl ServiceCall<'_> {
         must_be_changeable(&present.status, id)?;
         let shown = change
             .rotates_token(&rules.policy, &present.session)
-            .then(dice::token_bytes);
+            .then(random::token_bytes);
         let token = shown.map(|shown| SessionToken::from_bytes(shown).hash());
         let (is_conditional, service) = (change.expected.is_given(), self.service.clone());
         let compute = move |present: &Session| -> Result<Patch, Problem> {

@@ -7,7 +7,7 @@ use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_model::command::{Command, Outcome, PutData, Refusal};
-use curfew_model::domain::{Blob, Moment, SessionId, SessionStatus};
+use curfew_model::domain::{Blob, SessionId, SessionStatus, Timestamp};
 use curfew_state::{SessionData, State};
 
 impl ServiceCall<'_> {
@@ -15,7 +15,12 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// [`Kind::UnknownSession`] or [`Kind::NoData`].
-    pub fn data(self, state: &State, id: SessionId, now: Moment) -> Result<SessionData, Problem> {
+    pub fn data(
+        self,
+        state: &State,
+        id: SessionId,
+        now: Timestamp,
+    ) -> Result<SessionData, Problem> {
         let found = self.session(state, id, now)?;
         if found.status != SessionStatus::Active {
             let detail = "the session has ended, and its data was deleted";

@@ -15,7 +15,7 @@ use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::claimed_session;
 use curfew_model::command::{LISTED_MAX, Refusal, Selector, SessionVersion, UserSelector};
-use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus, TokenHash};
+use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
 use curfew_state::State;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub enum RevokeTarget {
     Token(TokenHash),
     Jwt(String),
     User(UserSelector, UserFilter),
-    IssuedBefore(Moment),
+    IssuedBefore(Timestamp),
     Application(String),
 }
 
@@ -134,7 +134,7 @@ impl ServiceCall<'_> {
         let written = self
             .revoke(Selector::SessionId(found.session.id), None)
             .await?;
-        Ok(Some(written.with_session(found, Moment::default())))
+        Ok(Some(written.with_session(found, Timestamp::default())))
     }
 
     /// Finds a credential's session, whether active or ended. This is a strict read, so it reflects

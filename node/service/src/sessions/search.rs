@@ -8,7 +8,7 @@ use crate::write::{AppliedWrite, in_part};
 use curfew_model::command::{
     Command, Exclude, Excluded, LISTED_MAX, Refusal, Selector, UserSelector,
 };
-use curfew_model::domain::{LogIndex, Moment, Session, SessionStatus};
+use curfew_model::domain::{LogIndex, Session, SessionStatus, Timestamp};
 use curfew_state::State;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +20,7 @@ const COUNTED_PAGES_MAX: usize = 400;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UserFilter {
     /// Only those that started before this moment.
-    pub before: Option<Moment>,
+    pub before: Option<Timestamp>,
     /// Only those of this added application, and of the applications that share its users.
     pub application: Option<String>,
 }

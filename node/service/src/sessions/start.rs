@@ -16,8 +16,8 @@ use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{Mint, Minted, SessionToken};
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
-use curfew_model::domain::{Blob, Factor, Moment, Policy, Session, SessionStatus, TokenHash};
-use curfew_platform::dice;
+use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
+use curfew_platform::random;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl ServiceCall<'_> {
             Some(id_token) => Some(self.link_for(id_token).await?),
             None => None,
         };
-        let made = new.own_token.is_none().then(dice::token_bytes);
+        let made = new.own_token.is_none().then(random::token_bytes);
         let start = Start {
             actor: actor.as_ref().map(|actor| StartActor {
                 session_id: actor.session_id,
@@ -104,7 +104,7 @@ impl ServiceCall<'_> {
         }
         let written = AppliedWrite::from_done(done)?.showing(made);
         let session = written.session()?.session.clone();
-        let (status, now) = (at_present(self.service, &session), session.started_at);
+        let (status, now) = (current_session(self.service, &session), session.started_at);
         Ok(written.with_session(FoundSession { session, status }, now))
     }
 
@@ -168,7 +168,7 @@ fn token_taken() -> Problem {
 
 /// Returns the session's current status. If the command had to be proposed again, the session may
 /// have ended since the first attempt.
-fn at_present(service: &Service, session: &Session) -> SessionStatus {
+fn current_session(service: &Service, session: &Session) -> SessionStatus {
     let now = service.cluster.now();
     let state = service.cluster.view().read();
     if state.has_record(session) {
@@ -183,7 +183,7 @@ pub struct StartRules {
     pub policy: Arc<Policy>,
     issuer: String,
     default_audience: String,
-    pub now: Moment,
+    pub now: Timestamp,
 }
 
 impl StartRules {
@@ -206,7 +206,7 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
     let made = made.map(|bytes| SessionToken::from_bytes(bytes).hash());
     let own_token = made.is_none();
     Start {
-        session_id: dice::session_id(),
+        session_id: random::session_id(),
         token: made
             .or(new.own_token)
             .expect("Curfew makes a token, or the application has chosen one"),

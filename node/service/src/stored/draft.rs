@@ -3,7 +3,7 @@
 use crate::error::Problem;
 use bytes::Bytes;
 use curfew_model::command::{AskedLifetime, PlainWrite, StoredVersion};
-use curfew_model::domain::{ImportOrigin, Link, Moment, PlainContent, Session, TokenHash};
+use curfew_model::domain::{ImportOrigin, Link, PlainContent, Session, Timestamp, TokenHash};
 use curfew_state::{PlainValue, SessionData};
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ pub struct StoredValue {
     /// How much longer it lives, milliseconds. `None`: as long as the policy allows.
     pub ttl_ms: Option<u64>,
     /// When it ends without a renewal. That can be later than `ttl_ms` says.
-    pub expires_at: Option<Moment>,
+    pub expires_at: Option<Timestamp>,
     /// When it was read.
-    pub at: Moment,
+    pub at: Timestamp,
 }
 
 /// An active session under a key.
@@ -42,7 +42,7 @@ impl Present {
     pub(super) fn new(
         session: Arc<Session>,
         data: Option<SessionData>,
-        now: Moment,
+        now: Timestamp,
         left_ms: impl FnOnce(u64) -> u64,
     ) -> Self {
         let asked_ms = data.as_ref().and_then(|data| data.ttl_ms);
@@ -87,7 +87,7 @@ pub(super) struct DraftKey {
     pub(super) new: Option<NewValue>,
     pub(super) lifetime: AskedLifetime,
     /// When the transaction first used the key.
-    at: Moment,
+    at: Timestamp,
 }
 
 /// One plain key of a transaction.
@@ -119,7 +119,7 @@ impl Draft {
     pub(super) fn key(
         &mut self,
         token: TokenHash,
-        at: Moment,
+        at: Timestamp,
         find: impl FnOnce() -> Result<Option<Present>, Problem>,
     ) -> Result<&mut DraftKey, Problem> {
         if let Some(at) = self.keys.iter().position(|key| key.token == token) {

@@ -11,7 +11,7 @@ use crate::node::Service;
 use curfew_crypto::tokens::hash_of_key;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{AskedLifetime, Command};
-use curfew_model::domain::{Moment, SESSION_KEY_MAX_BYTES, Session, StoredLifetime, TokenHash};
+use curfew_model::domain::{SESSION_KEY_MAX_BYTES, Session, StoredLifetime, Timestamp, TokenHash};
 use curfew_state::SessionData;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -174,7 +174,9 @@ impl<'a> StoredSessions<'a> {
             Lifetime::Keep => AskedLifetime::Keep(()),
             Lifetime::Policy => AskedLifetime::Any(()),
             Lifetime::Ms(ms) => AskedLifetime::Ms(ms),
-            Lifetime::Until(moment) => AskedLifetime::Ms(Moment(moment).ms_since(self.call.now())),
+            Lifetime::Until(moment) => {
+                AskedLifetime::Ms(Timestamp(moment).ms_since(self.call.now()))
+            }
         }
     }
 }

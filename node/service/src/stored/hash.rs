@@ -7,7 +7,7 @@ use crate::error::Problem;
 use crate::scope::ApiScope;
 use bytes::Bytes;
 use curfew_model::codec::PLAIN_KEYS_LEVEL;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
 
 impl StoredValue {
@@ -38,7 +38,7 @@ impl StoredSessions<'_> {
         let mut buffer = Vec::new();
         let mut hash = found.hash()?;
         // Spring deletes a session whose last access is too old, and renewals do not store that field.
-        if let Some((idle_ms, Moment(end_ms))) = hash.spring_idle_ms().zip(found.expires_at) {
+        if let Some((idle_ms, Timestamp(end_ms))) = hash.spring_idle_ms().zip(found.expires_at) {
             let access_ms = end_ms.saturating_sub(idle_ms).min(found.at.0);
             hash.advance_spring_access(access_ms, &mut buffer);
         }

@@ -16,7 +16,7 @@ use curfew_model::command::{
     AskedLifetime, Command, OpenImport, PlainChange, PutCondition, RemoveCondition,
 };
 use curfew_model::domain::{
-    Blob, ImportOrigin, LogIndex, Moment, RevocationScope, TokenHash, plain_slot,
+    Blob, ImportOrigin, LogIndex, RevocationScope, Timestamp, TokenHash, plain_slot,
 };
 use curfew_values::{Reading, StoredHash};
 use futures::{StreamExt as _, stream};
@@ -381,12 +381,13 @@ impl StoredSessions<'_> {
 
 /// Whether a session must learn its origin anew: it has another source, or the source has renewed it
 /// by more than a tenth.
-fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Moment) -> bool {
+fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Timestamp) -> bool {
     let (Some(known), Some(new)) = (known, new) else {
         return new.is_some();
     };
-    let is_renewed =
-        |old: Moment, new: Moment| new.ms_since(old) > TOLERANCE_MS.max(new.ms_since(now) / 10);
+    let is_renewed = |old: Timestamp, new: Timestamp| {
+        new.ms_since(old) > TOLERANCE_MS.max(new.ms_since(now) / 10)
+    };
     known.source != new.source
         || known
             .expires_at

@@ -31,6 +31,6 @@ pub use import::{ImportRun, Imported, ImportedValue};
 pub use keys_read::KeysRead;
 pub use list::ListedKey;
 pub use move_keys::MoveCounts;
-pub use reread::walk_while_leading;
+pub use reread::reindex_while_leading;
 pub use transaction::WatchedKeys;
 pub use write::Condition;

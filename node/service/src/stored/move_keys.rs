@@ -11,7 +11,7 @@ use crate::node::Service;
 use crate::write::propose_as_node;
 use curfew_model::command::{Command, LISTED_MAX, MoveKeys, MoveStep, MovedValue, Outcome};
 use curfew_model::domain::{Owner, PlainKeys, Session, plain_slot};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::{ApplicationStore, PlainValue, SessionData};
 use curfew_values::Reading;
 use futures::future::join_all;
@@ -81,7 +81,7 @@ impl Service {
         let found = reader.inspect(key, &value.content.value.0).ok();
         MoveStep::ToSession(MovedValue {
             token: value.token,
-            session_id: dice::session_id(),
+            session_id: random::session_id(),
             is_unreadable: found.as_ref().is_none_or(|it| it.reading != Reading::Read),
             user_id: found.and_then(|it| it.user),
         })

@@ -5,8 +5,8 @@ use super::handle::{StoredSessions, keys_have_changed, token_of};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use curfew_model::command::{AddToCounter, Command, PlainChange, PlainWrite, Refusal};
-use curfew_model::domain::{LogIndex, Moment, Owner, PlainContent, TokenHash, plain_slot};
-use curfew_platform::dice;
+use curfew_model::domain::{LogIndex, Owner, PlainContent, Timestamp, TokenHash, plain_slot};
+use curfew_platform::random;
 use curfew_values::StoredHash;
 
 /// A key that is plain by the fields of one version.
@@ -155,7 +155,7 @@ impl StoredSessions<'_> {
             application: self.application().to_owned(),
             fields_version: key.fields_version,
             token: key.token,
-            name: may_create.then(|| secrets.encrypt(&owner, key.key, dice::bytes())),
+            name: may_create.then(|| secrets.encrypt(&owner, key.key, random::bytes())),
             database: self.database,
             change,
         }
@@ -174,7 +174,7 @@ impl StoredSessions<'_> {
     }
 }
 
-fn value_of(content: PlainContent, now: Moment) -> StoredValue {
+fn value_of(content: PlainContent, now: Timestamp) -> StoredValue {
     StoredValue {
         value: content.value.0.into(),
         ttl_ms: content.expires_at.map(|at| at.ms_since(now)),

@@ -12,7 +12,7 @@ use crate::write::propose_as_node;
 use curfew_model::command::{Command, LISTED_MAX, Outcome, PeriodicTask, Reread};
 use curfew_model::domain::{LogIndex, Session, TokenHash};
 use curfew_platform::clock::wait;
-use curfew_state::{SessionData, Walk};
+use curfew_state::{Reindex, SessionData};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,21 +25,21 @@ const STEP_MAX: usize = 1_000;
 
 /// Runs until the node stops. Progress is stored in the replicated state, so a new leader resumes
 /// the reindex.
-pub async fn walk_while_leading(service: Weak<Service>) {
+pub async fn reindex_while_leading(service: Weak<Service>) {
     let mut has_warned = false;
     while let Some(service) = service.upgrade() {
-        let (walk, moving) = {
+        let (reindex, moving) = {
             let state = service.cluster.view().read();
             (
-                state.walk(),
+                state.reindex(),
                 state.moving_stores().cloned().collect::<Vec<_>>(),
             )
         };
-        let may_walk = service.cluster.is_leader() && service.actors.runs(PeriodicTask::Walk);
+        let may_reindex = service.cluster.is_leader() && service.actors.runs(PeriodicTask::Reindex);
         // Convert keys first, so that the reindex doesn't assign a user to a key that is about to
         // become a non-session key.
         let mut failed = None;
-        for store in moving.into_iter().filter(|_| may_walk) {
+        for store in moving.into_iter().filter(|_| may_reindex) {
             failed = move_all(service.clone(), store).await.err().or(failed);
         }
         if let Some(problem) = failed.as_ref().filter(|_| !has_warned) {
@@ -47,8 +47,8 @@ pub async fn walk_while_leading(service: Weak<Service>) {
             tracing::warn!(target: LOG_TARGET, error, "a stored key cannot be converted to match the new patterns yet");
         }
         has_warned = failed.is_some();
-        let has_advanced = match walk.filter(|_| may_walk) {
-            Some(walk) => step(service, walk).await,
+        let has_advanced = match reindex.filter(|_| may_reindex) {
+            Some(reindex) => step(service, reindex).await,
             None => {
                 drop(service);
                 false
@@ -61,22 +61,23 @@ pub async fn walk_while_leading(service: Weak<Service>) {
 }
 
 /// Returns whether the log has taken the result.
-async fn step(service: Arc<Service>, walk: Walk) -> bool {
+async fn step(service: Arc<Service>, reindex: Reindex) -> bool {
     let cluster = service.cluster.clone();
-    let Ok(reread) = tokio::task::spawn_blocking(move || read_next(&service, walk)).await else {
+    let Ok(reread) = tokio::task::spawn_blocking(move || read_next(&service, reindex)).await else {
         return false;
     };
     let done = propose_as_node(&cluster, Command::Reread(reread)).await;
-    let now = cluster.view().read().walk();
+    let now = cluster.view().read().reindex();
     if now.is_none() {
         tracing::info!(target: LOG_TARGET, "the stored sessions were reindexed");
     }
-    done.is_ok_and(|done| now != Some(walk) || matches!(done.outcome, Outcome::Count(1..)))
+    done.is_ok_and(|done| now != Some(reindex) || matches!(done.outcome, Outcome::Count(1..)))
 }
 
-fn read_next(service: &Service, walk: Walk) -> Reread {
+fn read_next(service: &Service, reindex: Reindex) -> Reread {
     let (now, state) = (service.cluster.now(), service.cluster.view().read());
-    let (page, mut next) = state.stored_page(|it| it.rev < walk.index, now, walk.next, STEP_MAX);
+    let (page, mut next) =
+        state.stored_page(|it| it.rev < reindex.index, now, reindex.next, STEP_MAX);
     let reader = |(session, _): &(Arc<Session>, SessionData)| {
         (
             service.value_reader(&state, &session.client_id),
@@ -95,7 +96,7 @@ fn read_next(service: &Service, walk: Walk) -> Reread {
         sessions.extend(reader.reread(key.as_deref(), session, data, is_linked));
     }
     Reread {
-        walk: walk.index,
+        reindex: reindex.index,
         sessions,
         next: Some(next.unwrap_or(LogIndex::MAX)),
     }
@@ -117,7 +118,7 @@ impl StoredSessions<'_> {
         let rev = {
             let state = self.call.state();
             state
-                .walk()
+                .reindex()
                 .and_then(|_| Some(state.session_by_token(token)?.rev))
         };
         rev.filter(|_| self.due_reread(key, token).is_none())
@@ -126,14 +127,14 @@ impl StoredSessions<'_> {
 
     fn due_reread(self, key: &[u8], token: &TokenHash) -> Option<Reread> {
         let state = self.call.state();
-        state.walk()?;
+        state.reindex()?;
         let session = state.active_by_token(token, self.call.now())?;
-        let (walk, data) = (state.walk_before(session.rev)?, state.data(session.rev)?);
+        let (reindex, data) = (state.reindex_before(session.rev)?, state.data(session.rev)?);
         let reader = self.call.service.value_reader(&state, &session.client_id);
         let is_linked = state.link(session.rev).is_some();
         drop(state);
         Some(Reread {
-            walk: walk.index,
+            reindex: reindex.index,
             sessions: vec![reader.reread(Some(key), &session, &data, is_linked)?],
             next: None,
         })

@@ -6,7 +6,7 @@ use crate::provider::link::stored_login;
 use curfew_consensus::propose::NotDone;
 use curfew_model::command::RereadSession;
 use curfew_model::domain::{
-    Link, LogIndex, Moment, Provider, Session, SessionFields, check_user_id,
+    Link, LogIndex, Provider, Session, SessionFields, Timestamp, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};
 use curfew_values::{Inspected, Reading, inspect, inspect_quickly, text_at};
@@ -26,7 +26,7 @@ pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user: Arc<[String]>,
     /// The providers of the application if it has some, and the time.
-    providers: Option<(Arc<[Arc<Provider>]>, Moment)>,
+    providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
 
 /// What a value shows.

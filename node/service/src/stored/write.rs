@@ -12,7 +12,7 @@ use curfew_model::command::{
     AskedLifetime, Command, PlainChange, PutCondition, SetPlain, StoreSession, WriteFacts,
 };
 use curfew_model::domain::{Blob, RefusalKind, SessionWriter, TokenHash};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_telemetry::names;
 use curfew_values::{Reading, StoredHash, Writer, has_copy_in_database};
 
@@ -276,7 +276,7 @@ impl StoredSessions<'_> {
             .stored_lifetime(lifetime.ms(), user_id.is_some());
         self.report_cut(given, user_id.is_some());
         Ok(StoreSession {
-            session_id: dice::session_id(),
+            session_id: random::session_id(),
             token,
             client_id: self.application().to_owned(),
             lifetime,
@@ -286,7 +286,7 @@ impl StoredSessions<'_> {
                 self.call
                     .service
                     .secrets
-                    .seal_key(&token.0, key, dice::bytes()),
+                    .seal_key(&token.0, key, random::bytes()),
             ),
             condition,
             writer: match found.writer {

@@ -9,10 +9,10 @@ use curfew_consensus::feed::{RevocationData, RevocationShape};
 use curfew_crypto::secret::UnwrapError;
 use curfew_model::command::NoteDelivery;
 use curfew_model::domain::{
-    ClusterId, LogIndex, Moment, Owner, Revocation, RevocationEntry, RevocationScope, Webhook,
+    ClusterId, LogIndex, Owner, Revocation, RevocationEntry, RevocationScope, Timestamp, Webhook,
     WebhookHeaders,
 };
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::State;
 use serde::Serialize;
 use serde_json::json;
@@ -75,7 +75,7 @@ impl OutgoingMessage {
     /// The next messages for a receiver that has what `sent` says.
     #[must_use]
     pub fn next(
-        (cluster, now): (ClusterId, Moment),
+        (cluster, now): (ClusterId, Timestamp),
         state: &State,
         webhook: &Webhook,
         sent: &NoteDelivery,
@@ -122,17 +122,17 @@ impl OutgoingMessage {
             .collect()
     }
 
-    fn dropped(cluster: ClusterId, through: LogIndex, now: Moment) -> Self {
+    fn dropped(cluster: ClusterId, through: LogIndex, now: Timestamp) -> Self {
         let id = format!("{cluster}_{through}_dropped");
         Self::new(id, "events.dropped", now, json!({"through_index": through}))
     }
 
-    pub fn test(webhook: &Webhook, now: Moment) -> Self {
-        let id = format!("test_{}", dice::request_id());
+    pub fn test(webhook: &Webhook, now: Timestamp) -> Self {
+        let id = format!("test_{}", random::request_id());
         Self::new(id, "webhook.test", now, json!({"webhook": webhook.name}))
     }
 
-    fn new(id: String, kind: &str, at: Moment, data: impl Serialize) -> Self {
+    fn new(id: String, kind: &str, at: Timestamp, data: impl Serialize) -> Self {
         let body = json!({"type": kind, "timestamp": at.to_string(), "data": data}).to_string();
         Self { id, body }
     }
@@ -190,8 +190,8 @@ mod tests {
         });
         let entry = RevocationEntry {
             index: 7,
-            at: Moment(0),
-            until: Moment(0),
+            at: Timestamp(0),
+            until: Timestamp(0),
             revocations: vec![Revocation::new(scope, Some(longest())); 101],
         };
         let messages = OutgoingMessage::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());

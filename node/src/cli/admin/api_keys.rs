@@ -17,7 +17,7 @@ use curfew_http::types::{
 };
 use curfew_model::domain::ApiKeyId;
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_server::boot::{BootError, ResetRootRequest};
 use curfew_server::config::{ROOT_KEY_FILE, Secret, SecretWriter};
 use curfew_store::check_owner;
@@ -329,7 +329,7 @@ fn reset_root_in(
             data_dir.display()
         ))
     };
-    let key = Secret::new(tokens::api_key_of(dice::token_bytes()));
+    let key = Secret::new(tokens::api_key_of(random::token_bytes()));
     let key_file = std::path::absolute(data_dir)
         .unwrap_or_else(|_| data_dir.to_owned())
         .join(ROOT_KEY_FILE);

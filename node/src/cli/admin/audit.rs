@@ -381,7 +381,7 @@ fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_model::domain::{AuditEntry, AuditRecord, Moment};
+    use curfew_model::domain::{AuditEntry, AuditRecord, Timestamp};
     use proptest::prelude::*;
 
     /// The lines of an export that begins with the entry `first`.
@@ -389,7 +389,7 @@ mod tests {
         let (mut lines, mut last) = (Vec::new(), AuditHash::default());
         for index in 1..first + count {
             let record = AuditRecord {
-                at: Moment(1_767_261_600_000 + index),
+                at: Timestamp(1_767_261_600_000 + index),
                 key_name: "root".to_owned(),
                 key_id: None,
                 client: "127.0.0.1".to_owned(),

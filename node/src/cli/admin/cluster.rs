@@ -11,7 +11,7 @@ use curfew_http::types::{
     ClusterShape, Finding, InvitationCreated, InvitationList, InviteRequest, MemberShape,
     MembershipChanged, NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
 };
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{Clock, wait};
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
     let mut gap = "";
     loop {
         let answer = status(client, json).map(|(text, _)| text);
-        let now = Moment(Clock::system().wall_ms());
+        let now = Timestamp(Clock::system().wall_ms());
         match answer {
             Ok(text) if json => console.print(&text)?,
             Ok(text) if in_place => console.print(&over_the_last(&format!("{now}\n{text}")))?,

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::tokens;
 use curfew_http::types::{ReplaceSecretRequest, SecretHolder, SecretReplaced};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_server::config::{Secret, keep_secret};
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub(crate) fn run(
     } else {
         ask::confirm(console, &what)?
     }
-    let key = Secret::new(tokens::api_key_of(dice::token_bytes()));
+    let key = Secret::new(tokens::api_key_of(random::token_bytes()));
     hand_over(console, args, &key)?;
     body.dry_run = Some(false);
     body.root_key_hash = Some(URL_SAFE_NO_PAD.encode(tokens::hash_key(key.reveal()).0));

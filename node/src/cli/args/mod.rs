@@ -13,7 +13,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
 use curfew_http::types::ConfirmLevel;
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_server::config::{Config, ConfigError, Flags, Interval};
 use curfew_state::INVITATION_USES_MAX;
 use doctor_args::DoctorArgs;
@@ -825,7 +825,7 @@ pub(super) struct WhichArgs {
     /// Revoke only sessions created before this time (RFC 3339). Without --user, this applies to
     /// all users and also requires the admin:write scope
     #[arg(long, value_name = "TIME", conflicts_with_all = ["token_file", "jwt_file"])]
-    pub(super) issued_before: Option<Moment>,
+    pub(super) issued_before: Option<Timestamp>,
     /// Revoke the session whose token is in this file, or - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "jwt_file")]
     pub(super) token_file: Option<PathBuf>,

@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::meter::Meter;
 use curfew_http::types::SessionsEnded;
 use curfew_platform::clock::{BootTime, Clock, wait};
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -143,7 +143,7 @@ pub(super) fn end_all(client: &NodeClient, left: &[BenchSession]) {
 /// Returns a random time between half and one and a half of `us`. With equal intervals the rounds
 /// would stay in step with the heartbeats of the nodes, and coincide with them always or never.
 fn jittered_us(us: u64) -> u64 {
-    us / 2 + u64::from_ne_bytes(dice::bytes()) % us.max(1)
+    us / 2 + u64::from_ne_bytes(random::bytes()) % us.max(1)
 }
 
 #[cfg(test)]

@@ -147,8 +147,8 @@ mod tests {
             all.sort_unstable();
             let rank = (all.len() as u64 * percent).div_ceil(100).max(1);
             let right = all[usize::try_from(rank).unwrap() - 1];
-            let told = delays.percentile_us(percent);
-            prop_assert!(told >= right && told <= right + right / 64, "{told} for {right}");
+            let reported = delays.percentile_us(percent);
+            prop_assert!(reported >= right && reported <= right + right / 64, "{reported} for {right}");
         }
 
         #[test]

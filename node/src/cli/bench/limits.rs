@@ -72,10 +72,10 @@ mod tests {
     fn too_low_limit_names_the_needed_number() {
         assert!(check_limit(1_000, None).is_ok());
         assert!(check_limit(1_000, Some(1_000)).is_ok());
-        let told = check_limit(1_000, Some(999)).unwrap_err().to_string();
+        let reported = check_limit(1_000, Some(999)).unwrap_err().to_string();
         assert!(
-            told.contains("1000") && told.contains("999") && told.contains("ulimit"),
-            "{told}"
+            reported.contains("1000") && reported.contains("999") && reported.contains("ulimit"),
+            "{reported}"
         );
     }
 

@@ -71,7 +71,7 @@ pub(super) struct Measurements {
     /// How often a verifier accepted a revoked JWT.
     pub(super) accepted: u64,
     /// The first failures, as text.
-    pub(super) told: Vec<String>,
+    pub(super) reported: Vec<String>,
 }
 
 impl Measurements {
@@ -125,21 +125,21 @@ impl Measurements {
             stale,
             unasked,
             accepted,
-            told,
+            reported,
             ..
         } = self;
         Self {
             stale,
             unasked,
             accepted,
-            told,
+            reported,
             ..Self::default()
         }
     }
 
     fn tell(&mut self, what: String) {
-        if self.told.len() < FAILURES_TOLD_MAX {
-            self.told.push(what);
+        if self.reported.len() < FAILURES_TOLD_MAX {
+            self.reported.push(what);
         }
     }
 }
@@ -208,7 +208,7 @@ mod tests {
             (1, 1, 1, 0)
         );
         assert_eq!(
-            measured.told,
+            measured.reported,
             [
                 "verifier 1 accepted a JWT of the revoked session ses_a",
                 "verifier 2: no key"
@@ -218,7 +218,7 @@ mod tests {
             measured.note(MOMENTS, "ses_b", [VerifierOutcome::Accepted]);
         }
         assert_eq!(
-            (measured.accepted, measured.told.len()),
+            (measured.accepted, measured.reported.len()),
             (101, FAILURES_TOLD_MAX)
         );
     }
@@ -237,7 +237,7 @@ mod tests {
         );
         let measured = measured.warmed_up();
         assert_eq!(
-            (measured.stale, measured.accepted, measured.told.len()),
+            (measured.stale, measured.accepted, measured.reported.len()),
             (1, 1, 1)
         );
         assert_eq!(

@@ -97,7 +97,7 @@ fn revocation(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), Cl
 
 /// Fails if a verifier accepted a revoked JWT, or if nothing was measured.
 fn check_measurements(console: &mut Console<'_>, measured: &Measurements) -> Result<(), CliError> {
-    measured.told.iter().for_each(|what| console.note(what));
+    measured.reported.iter().for_each(|what| console.note(what));
     if measured.accepted > 0 {
         return Err(CliError::Failed(format!(
             "verifiers accepted a revoked JWT {} times",
@@ -152,7 +152,7 @@ impl Feed {
         let oldest = oldest
             .map(|(first, (cluster, _))| format!("{cluster}.{}", first.index.saturating_sub(1)));
         Ok(Self {
-            max_staleness_ms: list.pulse.max_staleness_ms,
+            max_staleness_ms: list.freshness_fields.max_staleness_ms,
             oldest: oldest.unwrap_or(list.position),
         })
     }

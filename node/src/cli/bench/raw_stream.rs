@@ -150,14 +150,14 @@ mod tests {
     #[test]
     fn refusal_repeats_the_message_of_the_node() {
         let answer = "HTTP/1.1 429 X\r\nContent-Length: 53\r\n\r\n{\"detail\":\"as many as it may\",\"code\":\"too_many_streams\"}";
-        let told = answered(answer)
+        let reported = answered(answer)
             .0
             .err()
             .map(|error| error.to_string())
             .unwrap();
         assert!(
-            told.contains("as many as it may") && told.contains("too_many_streams"),
-            "{told}"
+            reported.contains("as many as it may") && reported.contains("too_many_streams"),
+            "{reported}"
         );
         assert!(
             answered("SSH-2.0-x-y-z\r\n")

@@ -141,7 +141,7 @@ impl RevocationReport<'_> {
             "acknowledged_to_each_refusal": summary(&measured.each),
             "sent_to_acknowledged": summary(&measured.acknowledgement),
             "still_accepting": measured.accepted, "stale": measured.stale, "not_asked": measured.unasked, "streams_lost": self.lost_streams,
-            "told": measured.told,
+            "told": measured.reported,
             "rounds": measured.rounds,
             "each_verifier_buckets": measured.each.buckets().map(|DelayRange { from_us, to_us, count }| json!([from_us, to_us, count])).collect::<Vec<_>>(),
         })

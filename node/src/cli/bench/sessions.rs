@@ -6,7 +6,7 @@ use crate::cli::error::CliError;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_http::types::{RevokeRequest, SessionAnswer, StartRequest};
-use curfew_platform::dice;
+use curfew_platform::random;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -76,7 +76,7 @@ pub(super) struct Supply {
 
 impl Supply {
     pub(super) fn new(nodes: &[ListenerUrl], api_key: &str) -> Self {
-        let user_prefix = format!("curfew-bench-{}", dice::nonce());
+        let user_prefix = format!("curfew-bench-{}", random::nonce());
         Self {
             nodes: nodes.to_vec(),
             api_key: api_key.to_owned(),

@@ -5,7 +5,7 @@ use super::environment::{ApplicationEnvironment, CA_FILE, WrongSetting};
 use super::probe::{Probe, ProbeFault, Protocol, TimedCheckup};
 use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, KeyFacts, Level, NodeListeners};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::STEP_MS;
 use curfew_verifier::TlsFault;
 
@@ -289,7 +289,7 @@ fn certificate(at: &str, fault: &TlsFault) -> Finding {
         .step(remedy)
 }
 
-fn rights(key: &KeyFacts, is_for_redis: bool, now: Moment) -> Vec<Finding> {
+fn rights(key: &KeyFacts, is_for_redis: bool, now: Timestamp) -> Vec<Finding> {
     let (name, mut found) = (&key.name, Vec::new());
     let is_admin = |scope: &String| scope.starts_with("admin:");
     let lacks = format!("The API key {name} lacks {}", key.lacks.join(", "));

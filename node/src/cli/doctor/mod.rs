@@ -1,11 +1,11 @@
 //! `curfew doctor`: diagnoses a cluster and this machine's connectivity to it, without sending any
 //! writes.
 //!
-//! `environment` reads an application's settings, `probe` tests an address, and `judge` converts
+//! `environment` reads an application's settings, `probe` tests an address, and `diagnose` converts
 //! the results into findings. Findings about the cluster itself come from a node.
 
+mod diagnose;
 mod environment;
-mod judge;
 mod probe;
 #[cfg(test)]
 mod tests;
@@ -41,7 +41,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
     let variables = match &args.env_file {
         Some(file) => {
             let (text, is_marked) = read_marked_text(console, file)?;
-            found.extend(is_marked.then(judge::file_marked));
+            found.extend(is_marked.then(diagnose::file_marked));
             Some(Variables::from_file(&text))
         }
         None => {
@@ -72,13 +72,13 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
 fn of_application(variables: &Variables) -> Vec<Finding> {
     let application = match ApplicationEnvironment::read(variables) {
         Ok(application) => application,
-        Err(wrong) => return vec![judge::setting_wrong(&wrong)],
+        Err(wrong) => return vec![diagnose::setting_wrong(&wrong)],
     };
     let mut probes = probe::all(&application.targets());
     let named: BTreeSet<_> = probes.iter().filter_map(|it| it.master.clone()).collect();
     probes.extend(probe::all(&application.masters(named)));
     without_secrets(
-        judge::application(&application, &probes),
+        diagnose::application(&application, &probes),
         &application.secrets(),
     )
 }
@@ -97,7 +97,7 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     let (admin, cas) = (sources.admin(args.admin_url.as_ref())?, sources.cas()?);
     let asked = probe::admin(&admin, key.as_deref().ok());
     if let (Err(why), Some(ProbeFault::KeyRefused(_))) = (&key, &asked.fault) {
-        return Ok(vec![judge::key_missing(&asked, &why.to_string())]);
+        return Ok(vec![diagnose::key_missing(&asked, &why.to_string())]);
     }
     let key = key.ok();
     let is_ca_given = cas != ServerTrust::System;
@@ -112,7 +112,7 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         let targets = nodes.flat_map(|node| listeners(node, is_here, &trust, key.as_deref()));
         probes = probe::all(&targets.collect::<Vec<_>>());
     }
-    let mut found = judge::node(&asked, &probes, is_ca_given);
+    let mut found = diagnose::node(&asked, &probes, is_ca_given);
     let without_service = found
         .iter_mut()
         .find(|it| it.name == Check::ServiceMissing.name());

@@ -8,7 +8,7 @@ use crate::cli::client::http::{NoResponse, NodeClient};
 use crate::cli::client::target::ListenerUrl;
 use crate::cli::client::trust::ServerTrust;
 use curfew_http::types::{Checkup, ProblemDocument, Readiness};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_service::refusals::DOCTOR_CLIENT_NAME;
 use curfew_verifier::{TlsFault, tls_fault};
@@ -60,8 +60,8 @@ pub(super) struct Probe {
 /// A response, and what the clock of this machine showed before and after it.
 pub(super) struct TimedCheckup {
     pub(super) checkup: Checkup,
-    pub(super) sent: Moment,
-    pub(super) received: Moment,
+    pub(super) sent: Timestamp,
+    pub(super) received: Timestamp,
 }
 
 #[derive(Clone, Debug)]
@@ -180,7 +180,7 @@ fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedChecku
         ),
         None => (NodeClient::without_key(TIMEOUT, server.clone()), "/verdict"),
     };
-    let now = || Moment(Clock::system().wall_ms());
+    let now = || Timestamp(Clock::system().wall_ms());
     let (sent, (status, text), received) = (now(), client.examine(path)?, now());
     match (status, serde_json::from_str(&text)) {
         (200, Ok(checkup)) => Ok(Some(TimedCheckup {

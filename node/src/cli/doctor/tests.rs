@@ -1,10 +1,10 @@
 use super::super::import::address::Endpoint;
 use super::environment::{ApplicationEnvironment, Variables};
 use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
-use super::{judge, of_application, without_secrets};
+use super::{diagnose, of_application, without_secrets};
 use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, Moment};
+use curfew_model::domain::{ClusterId, Timestamp};
 use curfew_verifier::TlsFault;
 
 const NOW: u64 = 1_767_261_600_000;
@@ -41,12 +41,12 @@ fn answer(id: u64) -> Probe {
     let checkup = Checkup {
         node_id: id,
         cluster_id: Some(AsText(ClusterId(7))),
-        now: AsText(Moment(NOW)),
+        now: AsText(Timestamp(NOW)),
         findings: Vec::new(),
         nodes: vec![node(1), node(2)],
         key: Some(key),
     };
-    let (sent, received) = (Moment(NOW - 9_000), Moment(NOW + 9_000));
+    let (sent, received) = (Timestamp(NOW - 9_000), Timestamp(NOW + 9_000));
     Probe {
         checkup: Some(TimedCheckup {
             checkup,
@@ -78,7 +78,7 @@ fn troubles(found: Vec<Finding>) -> Vec<String> {
 }
 
 fn troubles_with(more: &str, probes: &[Probe]) -> Vec<String> {
-    troubles(judge::application(
+    troubles(diagnose::application(
         &read(&format!("{SETTINGS}{more}")),
         probes,
     ))
@@ -92,7 +92,7 @@ fn troubles_after(more: &str, change: impl FnOnce(&mut TimedCheckup)) -> Vec<Str
 
 #[test]
 fn good_settings_get_only_ok_lines() {
-    let found = judge::application(&read(SETTINGS), &[answer(1), answer(2)]);
+    let found = diagnose::application(&read(SETTINGS), &[answer(1), answer(2)]);
     let names: Vec<_> = found.iter().map(|it| it.name.as_str()).collect();
     let expected = [
         "address_works",
@@ -162,7 +162,7 @@ fn protocol_that_works_nowhere_is_a_failure() {
         ]
     );
     assert_eq!(
-        troubles(judge::node(&silent("http://n1:7401"), &[], false)),
+        troubles(diagnose::node(&silent("http://n1:7401"), &[], false)),
         ["no_address_works"]
     );
 }
@@ -174,11 +174,11 @@ fn node_without_the_ca_only_warns() {
         ProbeFault::Tls(TlsFault::UnknownCa),
     )];
     assert_eq!(
-        troubles(judge::node(&answer(1), &unknown, false)),
+        troubles(diagnose::node(&answer(1), &unknown, false)),
         ["not_checked"]
     );
     assert_eq!(
-        troubles(judge::node(&answer(1), &unknown, true)),
+        troubles(diagnose::node(&answer(1), &unknown, true)),
         ["certificate_untrusted"]
     );
 }
@@ -201,10 +201,10 @@ fn rights_of_the_key_are_checked() {
         ["key_unfit", "key_too_wide"]
     );
     assert_eq!(
-        with("", |it| it.expires_at = Some(AsText(Moment(NOW + 1)))),
+        with("", |it| it.expires_at = Some(AsText(Timestamp(NOW + 1)))),
         ["key_expires"]
     );
-    assert!(with("", |it| it.expires_at = Some(AsText(Moment(2 * NOW)))).is_empty());
+    assert!(with("", |it| it.expires_at = Some(AsText(Timestamp(2 * NOW)))).is_empty());
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn clock_may_differ_by_five_seconds() {
         (NOW - 5_001, true),
     ] {
         let found = troubles_after("", |it| {
-            (it.sent, it.received) = (Moment(here), Moment(here))
+            (it.sent, it.received) = (Timestamp(here), Timestamp(here))
         });
         assert_eq!(
             found,
@@ -322,7 +322,7 @@ fn one_protocol_needs_only_its_own_variables() {
     for settings in [SETTINGS, REDIS] {
         assert!(read(settings).mistakes().is_empty(), "{settings}");
     }
-    let found = judge::application(&read(&format!("{REDIS}{SENTINEL}")), &[]);
+    let found = diagnose::application(&read(&format!("{REDIS}{SENTINEL}")), &[]);
     assert_eq!(troubles(found), ["setting_doubtful", "not_checked"]);
 }
 
@@ -347,7 +347,7 @@ fn sentinel_must_name_a_reachable_node() {
 fn clock_is_not_compared_with_a_stale_node() {
     let mut stale = answer(1);
     stale.fault = Some(ProbeFault::NotReady(String::new()));
-    stale.checkup.as_mut().unwrap().checkup.now = AsText(Moment(NOW - 60_000));
+    stale.checkup.as_mut().unwrap().checkup.now = AsText(Timestamp(NOW - 60_000));
     assert_eq!(
         troubles_with("", &[stale, silent("https://n2:7400")]),
         ["address_fails", "address_fails", "no_address_works"]
@@ -356,7 +356,7 @@ fn clock_is_not_compared_with_a_stale_node() {
 
 #[test]
 fn advice_fits_the_mistake() {
-    let said = |probe: Probe| format!("{:?}", judge::application(&read(SETTINGS), &[probe]));
+    let said = |probe: Probe| format!("{:?}", diagnose::application(&read(SETTINGS), &[probe]));
     assert!(said(silent("https://127.0.0.1:7400")).contains("--advertise"));
     assert!(!said(silent("https://n1:7400")).contains("--advertise"));
     let without_ca = Variables::from_file(&format!("{SETTINGS}CURFEW_CA_FILE=/no/such/file"));
@@ -367,6 +367,6 @@ fn advice_fits_the_mistake() {
 fn addresses_of_two_clusters_are_a_failure() {
     let mut other = answer(2);
     other.checkup.as_mut().unwrap().checkup.cluster_id = Some(AsText(ClusterId(8)));
-    let found = judge::application(&read(SETTINGS), &[answer(1), other]);
+    let found = diagnose::application(&read(SETTINGS), &[answer(1), other]);
     assert_eq!(troubles(found), ["clusters_differ"]);
 }

@@ -24,7 +24,7 @@ pub(super) struct SlotHolder {
 const SLOTS: usize = 16_384;
 /// The masters are queried sequentially, so a migrating slot can appear to have no owner or two
 /// owners. The queries are retried for this long.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct RedisCluster {
@@ -59,7 +59,7 @@ impl RedisCluster {
     }
 
     pub(super) fn slots(&mut self, servers: &mut Servers) -> Result<Vec<Rc<SlotHolder>>, CliError> {
-        let deadline = Deadline::after(PATIENCE);
+        let deadline = Deadline::after(TIMEOUT);
         loop {
             let (masters, failures) = self.masters(servers)?;
             match holders(&masters) {

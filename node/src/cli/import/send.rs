@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const PATH: &str = "/admin/v1/sessions/import";
 /// How long a batch is repeated while the cluster has no leader or too much to do.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How to reach the cluster.
@@ -158,7 +158,7 @@ impl ImportSender {
         items: &[ImportItem],
     ) -> Result<(Vec<ImportResult>, Option<String>), CliError> {
         let mut became = vec![ImportResult::Retry; items.len()];
-        let deadline = Deadline::after(PATIENCE);
+        let deadline = Deadline::after(TIMEOUT);
         loop {
             let open = |became: &[ImportResult]| -> Vec<usize> {
                 let open = became.iter().enumerate();
@@ -233,7 +233,7 @@ impl ImportSender {
 
 /// A repeated request does no harm, so it is sent again while the cluster cannot answer.
 fn with_retries<T>(send: impl Fn() -> Result<T, CliError>) -> Result<T, CliError> {
-    let deadline = Deadline::after(PATIENCE);
+    let deadline = Deadline::after(TIMEOUT);
     loop {
         match send() {
             Err(error) if is_temporary(&error) && !deadline.has_passed() => {

@@ -26,7 +26,7 @@ const SCAN_COUNT: &str = "1000";
 /// How many values are asked for at once. They may have a megabyte each.
 const VALUES_AT_ONCE: usize = 200;
 /// A pass begins again after a failure of the Redis: for this long, and at least this often.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const RETRIES_MIN: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(250);
 /// The most rounds of one attempt.
@@ -139,7 +139,7 @@ impl SourceStore {
             };
             let (count, deadline) = self.failures.get_or_insert_with(|| {
                 console.note(&format!("warning: {what}; trying again"));
-                (0, Deadline::after(PATIENCE))
+                (0, Deadline::after(TIMEOUT))
             });
             *count += 1;
             if *count > RETRIES_MIN && deadline.has_passed() {

@@ -9,7 +9,7 @@ use crate::{
 use curfew_model::command::{
     CreateApiKey, Event, NoteApiKeys, Outcome, Refusal, RevokeApiKey, RotateApiKey,
 };
-use curfew_model::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash, StateLimit};
+use curfew_model::domain::{ApiKey, ApiKeyId, ROOT_KEY_NAME, SecretHash, StateLimit, Timestamp};
 use std::sync::Arc;
 
 impl State {
@@ -75,12 +75,12 @@ impl State {
     }
 
     /// Ignores a use that is less than [`API_KEY_NOTE_INTERVAL_MS`] later than the recorded one.
-    fn note_api_key(&mut self, entry: Entry, id: ApiKeyId, used: Moment) -> bool {
+    fn note_api_key(&mut self, entry: Entry, id: ApiKeyId, used: Timestamp) -> bool {
         let Ok(old) = self.known_api_key(id) else {
             return false;
         };
         let used = used.min(entry.at);
-        let noted = |at: Moment| used < at.plus_ms(API_KEY_NOTE_INTERVAL_MS);
+        let noted = |at: Timestamp| used < at.plus_ms(API_KEY_NOTE_INTERVAL_MS);
         if old.last_used_at.is_some_and(noted) {
             return false;
         }
@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Deletes at most `max` API keys that expired long ago. Returns how many.
-    pub(super) fn forget_api_keys(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_api_keys(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
             && let Some(key) = self.old_api_key(now).cloned()

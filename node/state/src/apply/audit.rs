@@ -5,7 +5,7 @@ use super::remember::CommandResult;
 use crate::rows::{AuditChain, AuditShares, StoredOutcome};
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
 use curfew_model::command::{Outcome, Refusal, SetAuditEntriesMax};
-use curfew_model::domain::{AuditEntry, AuditRecord, Moment, PolicyInForce};
+use curfew_model::domain::{AuditEntry, AuditRecord, PolicyInForce, Timestamp};
 
 /// The two rows about the audit log, while a command changes the log.
 struct AuditLog {
@@ -107,7 +107,7 @@ impl State {
     /// Only the kind of call with the most entries loses any. If the oldest entry has another kind,
     /// it is appended to the chain again. So the chain has no gaps, and still proves every entry
     /// that is kept.
-    pub(super) fn forget_audit(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_audit(&mut self, now: Timestamp, max: usize) -> u64 {
         if !self.has_audit_to_forget(now) || max == 0 {
             return 0;
         }

@@ -75,7 +75,7 @@ impl State {
         if let Some(facts) = present.filter(|facts| facts.format_level < level) {
             if (facts.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
                 // Releases from this level on find more users.
-                self.begin_walk();
+                self.begin_reindex();
             }
             let facts = ClusterFacts {
                 format_level: level,

@@ -5,7 +5,7 @@ use super::remember::CommandResult;
 use crate::rows::StoredOutcome;
 use crate::{INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX, INVITATIONS_MAX, State};
 use curfew_model::command::{CreateInvitation, Refusal, UseInvitation};
-use curfew_model::domain::{Invitation, InvitationId, Moment, StateLimit};
+use curfew_model::domain::{Invitation, InvitationId, StateLimit, Timestamp};
 use std::sync::Arc;
 
 impl State {
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Deletes at most `max` invitations that expired long enough ago. Returns how many.
-    pub(super) fn forget_invitations(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_invitations(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
             && let Some(index) = self.old_invitation(now)

@@ -9,8 +9,8 @@ use curfew_model::command::{
     Event, Refusal, RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
 };
 use curfew_model::domain::{
-    Keyring, Moment, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
-    SigningKeyState, StateLimit, WrappedSigningKey,
+    Keyring, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
+    SigningKeyState, StateLimit, Timestamp, WrappedSigningKey,
 };
 
 impl State {
@@ -214,7 +214,7 @@ pub(super) fn withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRecor
 
 /// Returns the key as newly created by this entry, not yet signing.
 pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
-    let at: Moment = entry.at;
+    let at: Timestamp = entry.at;
     SigningKeyRecord {
         state: SigningKeyState::Next(()),
         created_at: at,
@@ -314,7 +314,7 @@ impl State {
     /// The earliest time at which the next key may sign without a forced rotation, or `None` if
     /// there is no next key.
     #[must_use]
-    pub fn next_key_signs_from(&self) -> Option<Moment> {
+    pub fn next_key_signs_from(&self) -> Option<Timestamp> {
         self.keyring()
             .next()
             .map(|next| next.created_at.plus_ms(self.policy().key_lead_ms))
@@ -324,7 +324,7 @@ impl State {
     /// immediately if the two keys use different algorithms. In both cases, the next key must first
     /// have been published for the lead time. `None` if there are no keys.
     #[must_use]
-    pub fn next_rotation_at(&self) -> Option<Moment> {
+    pub fn next_rotation_at(&self) -> Option<Timestamp> {
         let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
         let signs_from = signer.signs_from.filter(|_| signer.alg == next.alg);
         let served_at = signs_from.map(|from| from.plus_ms(self.policy().key_rotation_ms));
@@ -333,13 +333,13 @@ impl State {
 
     /// Whether [`State::next_rotation_at`] has been reached.
     #[must_use]
-    pub fn rotation_due(&self, now: Moment) -> bool {
+    pub fn rotation_due(&self, now: Timestamp) -> bool {
         self.next_rotation_at().is_some_and(|at| now >= at)
     }
 
     /// Whether any key is due to be unpublished or retired at `now`.
     #[must_use]
-    pub fn retirement_due(&self, now: Moment) -> bool {
+    pub fn retirement_due(&self, now: Timestamp) -> bool {
         self.keyring()
             .keys
             .iter()
@@ -350,7 +350,7 @@ impl State {
     /// replaces it. An attacker who later obtains the state and the cluster secret cannot sign with
     /// these keys.
     #[must_use]
-    pub fn unused_private_keys(&self, now: Moment) -> Vec<(String, WrappedSigningKey)> {
+    pub fn unused_private_keys(&self, now: Timestamp) -> Vec<(String, WrappedSigningKey)> {
         let is_unused = |key: &&SigningKeyRecord| {
             let ended = key.signed_until.unwrap_or(key.created_at);
             !key.signs_or_will()
@@ -367,8 +367,8 @@ impl State {
 }
 
 /// The state that a key reaches by `now` through the passage of time alone.
-pub(super) fn retired_by(key: &SigningKeyRecord, now: Moment) -> SigningKeyState {
-    let passed = |moment: Option<Moment>| moment.is_some_and(|moment| now >= moment);
+pub(super) fn retired_by(key: &SigningKeyRecord, now: Timestamp) -> SigningKeyState {
+    let passed = |moment: Option<Timestamp>| moment.is_some_and(|moment| now >= moment);
     match key.state {
         SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(())
             if passed(key.retires_at) =>

@@ -27,7 +27,7 @@ use super::bounds::{FORGOTTEN_PER_ENTRY, KEYED_FORGOTTEN_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};
 use super::{Applied, State};
 use curfew_model::command::{COMMAND_ID_LIFE_MS, Command, Outcome, Refusal, Request};
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use remember::{CommandResult, Drawn};
 
 /// The index and timestamp of a command in the log.
@@ -35,7 +35,7 @@ use remember::{CommandResult, Drawn};
 pub(crate) struct Entry {
     pub(crate) index: LogIndex,
     /// Cluster time: the leader's timestamp, but never earlier than that of the previous entry.
-    pub(crate) at: Moment,
+    pub(crate) at: Timestamp,
 }
 
 impl State {
@@ -46,7 +46,7 @@ impl State {
     /// If `index` is not greater than the last applied index, because applying an entry twice would
     /// make this node's state diverge from the others. Also panics if the command violates a state
     /// invariant, which indicates a bug.
-    pub fn apply(&mut self, index: LogIndex, at: Moment, request: Request) -> Applied {
+    pub fn apply(&mut self, index: LogIndex, at: Timestamp, request: Request) -> Applied {
         self.advance(index);
         let before = (self.recoveries(), self.last_at());
         let entry = Entry {
@@ -93,7 +93,7 @@ impl State {
 
     /// Determines the entry's cluster time. `RecoverClock` is stamped with the incorrect time that
     /// it is meant to fix, so it never advances cluster time, whether or not it succeeds.
-    fn time_of(&mut self, at: Moment, command: &Command) -> Moment {
+    fn time_of(&mut self, at: Timestamp, command: &Command) -> Timestamp {
         if matches!(command, Command::RecoverClock(_)) {
             self.last_at()
         } else {
@@ -103,7 +103,7 @@ impl State {
 
     /// Advances cluster time, never moving it backward, and deletes remembered outcomes that have
     /// expired by then.
-    fn pass(&mut self, at: Moment) -> Moment {
+    fn pass(&mut self, at: Timestamp) -> Timestamp {
         // `plus_ms(0)` clamps the timestamp to the latest representable value.
         let at = at.plus_ms(0).max(self.last_at());
         let before = self.tables.time.only();
@@ -130,10 +130,10 @@ impl State {
             return here(Outcome::Refused(Refusal::WrongPhase(())));
         }
         if request
-            .ticket
-            .is_some_and(|ticket| !self.use_ticket(entry.index, ticket))
+            .sequence_id
+            .is_some_and(|sequence_id| !self.use_sequence_id(entry.index, sequence_id))
         {
-            return here(Outcome::Refused(Refusal::TicketClosed(())));
+            return here(Outcome::Refused(Refusal::SequenceIdClosed(())));
         }
         let by_any_clock = matches!(request.command, Command::RecoverClock(_));
         if !by_any_clock && entry.at.ms_since(request.drawn_at) > COMMAND_ID_LIFE_MS {
@@ -289,7 +289,7 @@ impl State {
             Command::SetSettings(set) => {
                 self.once(entry, drawn, |state| state.set_settings(entry, set))
             }
-            Command::EndStolen(end) => {
+            Command::RevokeExposed(end) => {
                 self.once(entry, drawn, |state| state.end_stolen(entry, end))
             }
         }

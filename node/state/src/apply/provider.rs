@@ -12,8 +12,8 @@ use crate::rows::StoredOutcome;
 use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
 use curfew_model::command::{Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
 use curfew_model::domain::{
-    Attempts, Cause, Ending, Link, LogIndex, Moment, Provider, ProviderLogout, Session, StateLimit,
-    StreamStatus,
+    Attempts, Cause, Ending, Link, LogIndex, Provider, ProviderLogout, Session, StateLimit,
+    StreamStatus, Timestamp,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl State {
         self.change_store(entry, &provider.application, |store| {
             store.fields_version = entry.index;
         })?;
-        self.begin_walk();
+        self.begin_reindex();
         let old = old.as_deref();
         let is_untried = old.is_none_or(|it| {
             it.is_untried || it.awaits_logout() || it.provider.urls != provider.urls
@@ -233,8 +233,8 @@ impl State {
             }
         }
         let reason = || Some(kept.logout.reason.clone());
-        let told = active.iter().filter_map(|it| of_session(it, reason()));
-        self.tell_revoked(entry, told.collect());
+        let reported = active.iter().filter_map(|it| of_session(it, reason()));
+        self.tell_revoked(entry, reported.collect());
         for session in &active {
             let ending = Ending {
                 at: entry.at,
@@ -246,7 +246,7 @@ impl State {
         active.len() as u64
     }
 
-    pub(super) fn forget_logouts(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_logouts(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
             && let Some(index) = self.old_logout(now)

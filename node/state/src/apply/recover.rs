@@ -14,8 +14,8 @@ use crate::activity::Activity;
 use crate::rows::{ClusterTime, StoredOutcome};
 use curfew_model::command::{Event, Outcome, RecoverClock, Refusal};
 use curfew_model::domain::{
-    ApiKey, Lingering, LogIndex, Moment, PolicyInForce, PreviousApiKey, SigningKeyRecord,
-    SigningKeyState, StateLimit,
+    ApiKey, Lingering, LogIndex, PolicyInForce, PreviousApiKey, SigningKeyRecord, SigningKeyState,
+    StateLimit, Timestamp,
 };
 use std::sync::Arc;
 
@@ -28,19 +28,19 @@ const REASON: &str = "cluster time was set back";
 /// The wrong time, and the time to which the clock is set back.
 #[derive(Clone, Copy)]
 struct Back {
-    from: Moment,
-    to: Moment,
+    from: Timestamp,
+    to: Timestamp,
 }
 
 impl Back {
     /// Corrects a moment that was in the past: it cannot be later than the new time.
-    fn past(self, moment: Moment) -> Moment {
+    fn past(self, moment: Timestamp) -> Timestamp {
         moment.min(self.to)
     }
 
     /// Corrects a moment that was in the future: it stays equally far away. `None` if it had
     /// already passed.
-    fn future(self, moment: Moment) -> Option<Moment> {
+    fn future(self, moment: Timestamp) -> Option<Timestamp> {
         (moment > self.from).then(|| self.to.plus_ms(moment.ms_since(self.from)))
     }
 }
@@ -170,7 +170,7 @@ impl State {
 
 /// Corrects the times of a key that is withdrawn or retired.
 fn with_corrected_times(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
-    let past = |moment: Option<Moment>| moment.map(|moment| back.past(moment));
+    let past = |moment: Option<Timestamp>| moment.map(|moment| back.past(moment));
     assert!(matches!(
         key.state,
         SigningKeyState::Withdrawn(()) | SigningKeyState::Retired(())

@@ -8,14 +8,14 @@ use crate::rows::{IdempotentWrite, Remembered, StoredOutcome};
 use curfew_model::command::{
     COMMAND_ID_LIFE_MS, Command, Outcome, REMEMBERED_OUTCOMES_MAX, Refusal, Replayed, Request,
 };
-use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment, StateLimit};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
 use std::sync::Arc;
 
 /// The id of a command, and when the proposing node drew it by its own clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Drawn {
     pub(super) id: CommandId,
-    pub(super) at: Moment,
+    pub(super) at: Timestamp,
     /// Whether the outcome gets a row under that id.
     pub(super) is_remembered: bool,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Drawn {
 /// A ticket makes the row of an outcome needless, with two exceptions. The audit log proposes a batch
 /// again as a new write, and an export finds changed sessions by these rows.
 pub(super) fn is_remembered(request: &Request) -> bool {
-    request.ticket.is_none()
+    request.sequence_id.is_none()
         || matches!(
             request.command,
             Command::Audit(_) | Command::Patch(_) | Command::Extend(_)
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Deletes at most `max` outcomes, in the order of their entries. Returns how many.
-    pub(super) fn forget_outcomes(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_outcomes(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         for _ in 0..max {
             let Some(index) = self.old_outcome(now) else {
@@ -239,7 +239,7 @@ impl State {
 
     /// Deletes at most `max` idempotent writes whose retention period has passed, in log order.
     /// Returns the number deleted.
-    pub(super) fn forget_keyed(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_keyed(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         for _ in 0..max {
             let Some(index) = self.old_keyed(now) else {
@@ -289,7 +289,7 @@ impl State {
     /// The result of an earlier write with the same scope. `None` if there was none, or if its
     /// retention has ended.
     #[must_use]
-    pub fn done_before(&self, name: &Idempotency, now: Moment) -> Option<IdempotentEnding> {
+    pub fn done_before(&self, name: &Idempotency, now: Timestamp) -> Option<IdempotentEnding> {
         self.keyed_write(&name.scope, now)
             .map(|row| self.ending_of_keyed(row, name))
     }
@@ -303,7 +303,7 @@ impl State {
     pub(super) fn keyed_write(
         &self,
         scope: &[u8; 32],
-        now: Moment,
+        now: Timestamp,
     ) -> Option<&Arc<IdempotentWrite>> {
         let row = self.tables.keyed.get(*self.indexes.by_scope.get(scope)?)?;
         (!row.is_older_than(self.keyed_retention_ms(), now)).then_some(row)
@@ -337,7 +337,7 @@ impl State {
 
     /// The oldest idempotent write, if its retention period has passed or cluster time has since
     /// been set back to before its timestamp.
-    pub(crate) fn old_keyed(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_keyed(&self, now: Timestamp) -> Option<LogIndex> {
         let retention_ms = self.keyed_retention_ms();
         self.tables
             .keyed

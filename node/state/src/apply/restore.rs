@@ -14,8 +14,8 @@ use crate::rows::{ClusterFacts, RootKey, SessionData};
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError};
 use curfew_model::domain::{
-    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, Moment,
-    RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
+    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, RevocationScope,
+    Revoked, SecretHash, Session, SessionId, SessionStatus, Timestamp,
 };
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct NewCluster {
     /// Its id.
     pub id: ClusterId,
     /// The current time. Cluster time resumes from here, unless the backup has a later timestamp.
-    pub now: Moment,
+    pub now: Timestamp,
     /// What happens to the sessions of the backup.
     pub sessions: OldSessions,
     /// The entry in the audit log.
@@ -127,7 +127,7 @@ const REASON_OF_LINK: &str =
 /// [`State::restore`].
 impl State {
     /// Ends the sessions that a later revocation covers.
-    pub fn end_revoked(&mut self, scope: &RevocationScope, at: Moment) {
+    pub fn end_revoked(&mut self, scope: &RevocationScope, at: Timestamp) {
         let revs: Vec<LogIndex> = match scope {
             RevocationScope::Session(it) => self
                 .session(&it.session_id)
@@ -136,7 +136,7 @@ impl State {
                 .collect(),
             RevocationScope::User(it) => {
                 let sessions =
-                    self.active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, Moment(0));
+                    self.active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, Timestamp(0));
                 sessions
                     .filter(|session| {
                         session.rev < it.rev_below && Some(session.id) != it.except_session_id
@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Revokes the stored sessions below a start index, replaying a compromise recovery.
-    pub fn end_stored(&mut self, rev_below: LogIndex, at: Moment) {
+    pub fn end_stored(&mut self, rev_below: LogIndex, at: Timestamp) {
         let sessions = self.tables.sessions.range(..rev_below);
         let stored = sessions.filter(|session| session.own_key.is_some());
         let revs: Vec<LogIndex> = stored.map(|session| session.rev).collect();
@@ -160,7 +160,7 @@ impl State {
     }
 
     /// Ends the logins at providers whose sessions have no user. No export shows their logouts.
-    pub fn end_linked_without_user(&mut self, at: Moment) {
+    pub fn end_linked_without_user(&mut self, at: Timestamp) {
         let linked = self
             .tables
             .links
@@ -175,14 +175,14 @@ impl State {
     }
 
     /// Ends all sessions without a user, because it is not known which of them have ended.
-    pub fn end_all_without_user(&mut self, at: Moment) {
+    pub fn end_all_without_user(&mut self, at: Timestamp) {
         let revs: Vec<_> = self.indexes.visitors.iter().map(|(_, rev)| *rev).collect();
         revs.into_iter()
             .for_each(|rev| self.end_because(rev, at, REASON_OF_DOUBT));
     }
 
     /// Ends one session.
-    pub fn end_session(&mut self, id: &SessionId, at: Moment) {
+    pub fn end_session(&mut self, id: &SessionId, at: Timestamp) {
         if let Some(session) = self.session(id) {
             self.end_later(session.rev, at);
         }
@@ -190,7 +190,7 @@ impl State {
 
     /// Gives a session an end from [`State::early_ends_after`]. `until` is a time that the old
     /// cluster has reached.
-    pub fn end_early(&mut self, id: &SessionId, expires_at: Moment, until: Moment) {
+    pub fn end_early(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
         if expires_at <= until {
             return self.end_session(id, until);
         }
@@ -231,7 +231,7 @@ impl State {
     }
 
     /// Ends a session if its token or its claims were replaced after the backup.
-    pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Moment) {
+    pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Timestamp) {
         if let Some(session) = self
             .session(id)
             .filter(|session| Fingerprint::of_session(session) != fingerprint)
@@ -282,18 +282,18 @@ impl State {
 
     /// How many sessions are active at this time. This visits every session.
     #[must_use]
-    pub fn count_active_at(&self, now: Moment) -> u64 {
+    pub fn count_active_at(&self, now: Timestamp) -> u64 {
         self.active_at(now).count() as u64
     }
 
     /// Like [`State::count_active_at`], for the sessions without a user.
     #[must_use]
-    pub fn count_visitors_at(&self, now: Moment) -> u64 {
+    pub fn count_visitors_at(&self, now: Timestamp) -> u64 {
         let visitors = self.active_at(now).filter(|it| it.user_id.is_none());
         visitors.count() as u64
     }
 
-    fn active_at(&self, now: Moment) -> impl Iterator<Item = Arc<Session>> {
+    fn active_at(&self, now: Timestamp) -> impl Iterator<Item = Arc<Session>> {
         let revs = self
             .indexes
             .live
@@ -304,11 +304,11 @@ impl State {
 
     /// `at` is the time that the export gives. If it is before the last entry, the time of the last
     /// entry counts.
-    fn end_later(&mut self, rev: LogIndex, at: Moment) {
+    fn end_later(&mut self, rev: LogIndex, at: Timestamp) {
         self.end_because(rev, at, REASON_OF_EXPORT);
     }
 
-    fn end_because(&mut self, rev: LogIndex, at: Moment, reason: &str) {
+    fn end_because(&mut self, rev: LogIndex, at: Timestamp, reason: &str) {
         let Some(session) = self
             .session_by_rev(rev)
             .filter(|session| session.ended.is_none())

@@ -14,7 +14,7 @@ use super::sessions::session::of_session;
 use crate::State;
 use crate::rows::{Floor, IdempotentWrite, RootKey, StolenEnded, StoredOutcome};
 use curfew_model::codec::APPLICATIONS_LEVEL;
-use curfew_model::command::{EndStolen, Event, GivenAway, LISTED_MAX, Refusal, RotateApiKey};
+use curfew_model::command::{Event, GivenAway, LISTED_MAX, Refusal, RevokeExposed, RotateApiKey};
 use curfew_model::domain::{
     ApiKey, Cause, EncryptedKind, Ending, LogIndex, Revoked, SecretHash, Session, SigningKeyRecord,
 };
@@ -27,9 +27,9 @@ impl State {
     pub(super) fn end_stolen(
         &mut self,
         entry: Entry,
-        command: EndStolen,
+        command: RevokeExposed,
     ) -> Result<CommandResult, Refusal> {
-        let EndStolen {
+        let RevokeExposed {
             secret_id,
             keyring,
             root_key,
@@ -116,8 +116,8 @@ impl State {
         for rev in given_away.listed.iter().take(LISTED_MAX) {
             let session = self.session_by_rev(*rev);
             if let Some(session) = session.filter(|it| self.ending_of(entry, it).is_none()) {
-                let told = of_session(&session, Some(REASON.to_owned()));
-                self.tell_revoked(entry, told.into_iter().collect());
+                let reported = of_session(&session, Some(REASON.to_owned()));
+                self.tell_revoked(entry, reported.into_iter().collect());
                 self.end(&session, ending(theft));
             }
         }

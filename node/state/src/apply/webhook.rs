@@ -11,8 +11,8 @@ use curfew_model::command::{
     WebhookChange,
 };
 use curfew_model::domain::{
-    Attempts, LogIndex, Moment, Revocation, RevocationEntry, RevocationScope, RevokedSession,
-    Session, StateLimit, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
+    Attempts, LogIndex, Revocation, RevocationEntry, RevocationScope, RevokedSession, Session,
+    StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
 };
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -220,7 +220,7 @@ impl State {
         });
     }
 
-    pub(super) fn forget_outbox(&mut self, now: Moment, max: usize) -> u64 {
+    pub(super) fn forget_outbox(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
             && let Some(index) = self.old_outbox_entry(now)

@@ -2,7 +2,7 @@
 
 use super::RandomKeyMap;
 use crate::load::LoadError;
-use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
+use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, SecretHash, Timestamp};
 use std::collections::{BTreeSet, HashMap};
 
 /// The index over the table of API keys.
@@ -13,7 +13,7 @@ pub(crate) struct ApiKeyIndex {
     by_hash: RandomKeyMap<SecretHash>,
     by_id: RandomKeyMap<ApiKeyId>,
     by_name: HashMap<String, LogIndex>,
-    expiries: BTreeSet<(Moment, LogIndex)>,
+    expiries: BTreeSet<(Timestamp, LogIndex)>,
 }
 
 impl ApiKeyIndex {
@@ -70,7 +70,7 @@ impl ApiKeyIndex {
     }
 
     /// The key that expires first, with its expiry.
-    pub(crate) fn first_expiry(&self) -> Option<(Moment, LogIndex)> {
+    pub(crate) fn first_expiry(&self) -> Option<(Timestamp, LogIndex)> {
         self.expiries.first().copied()
     }
 }

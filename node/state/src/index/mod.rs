@@ -16,7 +16,7 @@ use super::rows::{Cutoff, Reach, Remembered, StateTables};
 use crate::queries::stores::StoredIndex;
 use api_key_index::ApiKeyIndex;
 use census::RecordsByApplication;
-use curfew_model::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
+use curfew_model::domain::{CommandId, Ending, LogIndex, Session, StoredSessionKey, Timestamp};
 use live::{LiveRevs, UserHash, UserIndex};
 use revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -47,12 +47,12 @@ pub(crate) struct Indexes {
     /// API keys whose verifiers accept while stale, by name.
     pub(crate) accepting: HashMap<String, LogIndex>,
     /// The deadlines of the sessions without an ending in their record.
-    pub(crate) deadlines: BTreeSet<(Moment, LogIndex)>,
+    pub(crate) deadlines: BTreeSet<(Timestamp, LogIndex)>,
     /// The times of the endings in the records of the tombstones.
-    pub(crate) ends: BTreeSet<(Moment, LogIndex)>,
+    pub(crate) ends: BTreeSet<(Timestamp, LogIndex)>,
     /// The same for sessions under keys of an application. Their tombstones are needed to tell late
     /// writes, so they are kept for longer.
-    pub(crate) key_ends: BTreeSet<(Moment, LogIndex)>,
+    pub(crate) key_ends: BTreeSet<(Timestamp, LogIndex)>,
     /// The anonymous sessions that have no ending in their record. Those that were never modified
     /// come first, oldest first.
     pub(crate) visitors: BTreeSet<(bool, LogIndex)>,
@@ -74,7 +74,7 @@ pub(crate) struct Indexes {
 
 /// The key of a session whose tombstone is retained even if the state is full. A crawler can create
 /// many anonymous sessions that the application then deletes, so their tombstones can be evicted.
-fn kept_key(session: &Session) -> Option<&OwnSessionKey> {
+fn kept_key(session: &Session) -> Option<&StoredSessionKey> {
     session
         .own_key
         .as_ref()
@@ -82,7 +82,7 @@ fn kept_key(session: &Session) -> Option<&OwnSessionKey> {
 }
 
 /// From when on a tombstone under a key of an application is kept.
-fn kept_from(ending: &Ending, key: &OwnSessionKey) -> Moment {
+fn kept_from(ending: &Ending, key: &StoredSessionKey) -> Timestamp {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
 }
 
@@ -414,9 +414,9 @@ pub(crate) struct FoundSessions {
     tokens: Vec<PrefixEntry>,
     live: Vec<(UserHash, LogIndex)>,
     ended: Vec<(UserHash, LogIndex)>,
-    deadlines: Vec<(Moment, LogIndex)>,
-    ends: Vec<(Moment, LogIndex)>,
-    key_ends: Vec<(Moment, LogIndex)>,
+    deadlines: Vec<(Timestamp, LogIndex)>,
+    ends: Vec<(Timestamp, LogIndex)>,
+    key_ends: Vec<(Timestamp, LogIndex)>,
     visitors: Vec<(bool, LogIndex)>,
     acting: Vec<(LogIndex, LogIndex)>,
     consoles: Vec<(UserHash, LogIndex)>,

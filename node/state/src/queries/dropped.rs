@@ -61,7 +61,7 @@ impl State {
             Command::WithdrawSigningKey(withdraw) => {
                 one(format!("withdrawal of the signing key {}", withdraw.kid))
             }
-            Command::EndStolen(_) => {
+            Command::RevokeExposed(_) => {
                 one("revocation of compromised credentials (`curfew secret replace`)".to_owned())
             }
             Command::RecoverClock(_) => one(

@@ -5,7 +5,7 @@ use crate::State;
 use crate::rows::StoredOutcome;
 use curfew_model::command::SWEEP_ENTRY_MAX;
 use curfew_model::domain::{
-    CaRing, EncryptedKind, LogIndex, Moment, Owner, SealedSecret, Session, SessionStatus,
+    CaRing, EncryptedKind, LogIndex, Owner, SealedSecret, Session, SessionStatus, Timestamp,
 };
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub struct EncryptedSlice {
 impl State {
     /// The next values of a kind that are still in use at `now`, from a place on.
     #[must_use]
-    pub fn encrypted(&self, kind: EncryptedKind, from: u64, now: Moment) -> EncryptedSlice {
+    pub fn encrypted(&self, kind: EncryptedKind, from: u64, now: Timestamp) -> EncryptedSlice {
         let value = |place, owner, sealed| Encrypted {
             place,
             owner,

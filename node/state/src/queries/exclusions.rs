@@ -5,7 +5,7 @@ use crate::rows::{ApplicationStore, Exclusion, Import};
 use crate::{IMPORT_OPEN_MS, State};
 use aws_lc_rs::digest::{Context, SHA256};
 use curfew_model::command::{Excluded, StoreSession};
-use curfew_model::domain::{Cause, LogIndex, Moment, Session, TokenHash};
+use curfew_model::domain::{Cause, LogIndex, Session, Timestamp, TokenHash};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ impl State {
     /// Whether an import must propose `OpenImport` before continuing. An import without a source
     /// does not rely on remembered logouts, so it can continue after they have been discarded.
     #[must_use]
-    pub fn must_open_import(&self, application: &str, has_source: bool, now: Moment) -> bool {
+    pub fn must_open_import(&self, application: &str, has_source: bool, now: Timestamp) -> bool {
         self.import_of(application)
             .is_none_or(|it| match it.is_open {
                 true => now.ms_since(it.ran_at) >= RAN_AT_ACCURACY_MS,
@@ -38,7 +38,7 @@ impl State {
     #[must_use]
     pub fn incomplete_applications(&self) -> BTreeSet<&str> {
         let imported = self.open_imports().map(|(it, _)| it.application.as_str());
-        let read_again = (self.walk().into_iter()).flat_map(|_| self.stored_counts().keys());
+        let read_again = (self.reindex().into_iter()).flat_map(|_| self.stored_counts().keys());
         imported.chain(read_again.map(String::as_str)).collect()
     }
 
@@ -48,14 +48,14 @@ impl State {
     }
 
     /// The store of an import that is open, but has not run for long.
-    pub(crate) fn idle_import(&self, now: Moment) -> Option<Arc<ApplicationStore>> {
+    pub(crate) fn idle_import(&self, now: Timestamp) -> Option<Arc<ApplicationStore>> {
         let mut open = self.open_imports();
         let idle = open.find(|(_, import)| now.ms_since(import.ran_at) > IMPORT_OPEN_MS);
         idle.map(|(store, _)| store.clone())
     }
 
     pub(crate) fn needs_exclusions(&self) -> bool {
-        self.walk().is_some() || self.open_imports().next().is_some()
+        self.reindex().is_some() || self.open_imports().next().is_some()
     }
 
     /// Whether the session under a key was ended since the import was opened.

@@ -4,7 +4,7 @@ use crate::rows::StoredOutcome;
 use crate::{Frozen, STAMP_AGE_MAX_MS, State, TOMBSTONE_LIFE_MIN_MS};
 use curfew_model::codec;
 use curfew_model::command::COMMAND_ID_LIFE_MS;
-use curfew_model::domain::{LogIndex, Moment, Session, SessionId};
+use curfew_model::domain::{LogIndex, Session, SessionId, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ impl State {
     pub fn ended_without_user_after(
         &self,
         after: LogIndex,
-        from: Moment,
-        since: Moment,
+        from: Timestamp,
+        since: Timestamp,
     ) -> Option<Vec<SessionId>> {
         if self.last_at().ms_since(since) > TOMBSTONE_LIFE_MIN_MS - STAMP_AGE_MAX_MS {
             return None;
@@ -58,7 +58,7 @@ impl State {
     pub fn sessions_changed_after(
         &self,
         after: LogIndex,
-        since: Moment,
+        since: Timestamp,
     ) -> Option<Vec<Arc<Session>>> {
         if self.last_at().ms_since(since) > CHANGES_KNOWN_MS {
             return None;

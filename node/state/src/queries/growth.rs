@@ -6,7 +6,7 @@
 
 use crate::State;
 use curfew_model::command::{Command, PlainChange, PlainWrite, StoreSession, StoredWrite};
-use curfew_model::domain::{Moment, plain_slot};
+use curfew_model::domain::{Timestamp, plain_slot};
 
 impl State {
     /// Whether applying `command` at `now` would add application data.
@@ -14,7 +14,7 @@ impl State {
     /// A write that shortens an existing value does not add data. This is how `HDEL` reaches the
     /// log, and how some frameworks log a user out.
     #[must_use]
-    pub fn grows_with(&self, command: &Command, now: Moment) -> bool {
+    pub fn grows_with(&self, command: &Command, now: Timestamp) -> bool {
         match command {
             Command::Start(_) | Command::Patch(_) | Command::Extend(_) | Command::PutData(_) => {
                 true
@@ -36,7 +36,7 @@ impl State {
             | Command::DeleteExpired(_)
             | Command::EndStoredSession(_)
             | Command::DropVisitors(_)
-            | Command::EndStolen(_)
+            | Command::RevokeExposed(_)
             | Command::Exclude(_)
             | Command::LogOut(_)
             | Command::ContinueLogout(())
@@ -90,13 +90,13 @@ impl State {
         }
     }
 
-    fn grows_with_session(&self, store: &StoreSession, now: Moment) -> bool {
+    fn grows_with_session(&self, store: &StoreSession, now: Timestamp) -> bool {
         self.active_by_token(&store.token, now)
             .and_then(|session| self.data(session.rev))
             .is_none_or(|old| store.data.0.len() >= old.data.0.len())
     }
 
-    fn grows_with_plain(&self, write: &PlainWrite, now: Moment) -> bool {
+    fn grows_with_plain(&self, write: &PlainWrite, now: Timestamp) -> bool {
         match &write.change {
             PlainChange::Set(set) => self
                 .plain_value(&plain_slot(&write.application, &write.token), now)

@@ -5,7 +5,7 @@ use crate::rows::SessionData;
 use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession, StoredVersion};
 use curfew_model::domain::{
-    LogIndex, Moment, Session, SessionStatus, SessionWriter, StoredLifetime, TokenHash,
+    LogIndex, Session, SessionStatus, SessionWriter, StoredLifetime, Timestamp, TokenHash,
 };
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl State {
 
     /// The session under a key of an application, if it is active at `now`.
     #[must_use]
-    pub fn active_by_token(&self, token: &TokenHash, now: Moment) -> Option<Arc<Session>> {
+    pub fn active_by_token(&self, token: &TokenHash, now: Timestamp) -> Option<Arc<Session>> {
         self.session_by_token(token)
             .filter(|session| self.session_status(session, now) == SessionStatus::Active)
     }
@@ -31,7 +31,7 @@ impl State {
     /// The version of the session under a key, or of the plain value in a slot; `None` if the key
     /// or the slot is empty at `now`.
     #[must_use]
-    fn stored_version(&self, token: &TokenHash, now: Moment) -> Option<StoredVersion> {
+    fn stored_version(&self, token: &TokenHash, now: Timestamp) -> Option<StoredVersion> {
         let Some(session) = self.active_by_token(token, now) else {
             return self.plain_value(token, now).map(|it| it.version());
         };
@@ -41,7 +41,11 @@ impl State {
 
     /// Whether these keys have these versions at `now`.
     #[must_use]
-    pub fn has_versions(&self, read: &[(TokenHash, Option<StoredVersion>)], now: Moment) -> bool {
+    pub fn has_versions(
+        &self,
+        read: &[(TokenHash, Option<StoredVersion>)],
+        now: Timestamp,
+    ) -> bool {
         read.iter()
             .all(|(token, version)| self.stored_version(token, now) == *version)
     }
@@ -138,7 +142,7 @@ impl State {
     /// Whether a read of this key must be recorded before it is answered. It then decides whether a
     /// later write under the key is late.
     #[must_use]
-    pub fn must_note_read(&self, token: &TokenHash, client_id: &str, now: Moment) -> bool {
+    pub fn must_note_read(&self, token: &TokenHash, client_id: &str, now: Timestamp) -> bool {
         let mut is_empty = true;
         self.sessions_under(token, client_id).any(|session| {
             if self.session_status(&session, now) == SessionStatus::Active {
@@ -157,7 +161,7 @@ impl State {
         token: &TokenHash,
         client_id: &str,
         user_id: Option<&str>,
-        now: Moment,
+        now: Timestamp,
     ) -> bool {
         self.active_by_token(token, now).is_none()
             && self
@@ -173,7 +177,7 @@ impl State {
     pub fn stored_page(
         &self,
         is_wanted: impl Fn(&Session) -> bool,
-        now: Moment,
+        now: Timestamp,
         from: LogIndex,
         most: usize,
     ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {

@@ -11,8 +11,8 @@ use crate::{
 use curfew_model::command::Selector;
 use curfew_model::domain::{
     ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Ending, Invitation, InvitationId, JwtTyp, Keyring,
-    LogIndex, Moment, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session,
-    SessionId, SessionStatus, StoreUuid, TokenHash,
+    LogIndex, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session, SessionId,
+    SessionStatus, StoreUuid, Timestamp, TokenHash,
 };
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -79,7 +79,7 @@ impl State {
 
     /// How long a revocation made at `now` must be retained, milliseconds.
     #[must_use]
-    pub fn revocation_retention_ms(&self, now: Moment) -> u64 {
+    pub fn revocation_retention_ms(&self, now: Timestamp) -> u64 {
         self.policy_in_force()
             .retention_ms(now, self.longest_jwt_ttl_seconds())
     }
@@ -87,7 +87,7 @@ impl State {
     /// Until when a revocation must be retained. This is the time that was set when it was made, or
     /// a later one if the policy has become wider since.
     #[must_use]
-    pub(crate) fn known_until(&self, entry: &RevocationEntry, now: Moment) -> Moment {
+    pub(crate) fn known_until(&self, entry: &RevocationEntry, now: Timestamp) -> Timestamp {
         entry
             .until
             .max(entry.at.plus_ms(self.revocation_retention_ms(now)))
@@ -121,10 +121,10 @@ impl State {
         self.tables.stolen_ended.only().map(|it| &**it)
     }
 
-    /// What the command `EndStolen` would end at `now`. If it keeps the sessions, `kept_except` says
+    /// What the command `RevokeExposed` would end at `now`. If it keeps the sessions, `kept_except` says
     /// how many end anyway.
     #[must_use]
-    pub fn stolen(&self, now: Moment, kept_except: Option<u64>, keep_api_keys: bool) -> Stolen {
+    pub fn stolen(&self, now: Timestamp, kept_except: Option<u64>, keep_api_keys: bool) -> Stolen {
         let keyring = self.keyring();
         Stolen {
             signing_keys: keyring
@@ -199,7 +199,7 @@ impl State {
     /// Whether the secret with this hash is still valid at `now`. It may belong to the root key or
     /// to another API key.
     #[must_use]
-    pub fn still_opens(&self, hash: &SecretHash, now: Moment) -> bool {
+    pub fn still_opens(&self, hash: &SecretHash, now: Timestamp) -> bool {
         let of_api_key = || {
             self.api_key_by_hash(hash)
                 .is_some_and(|key| key.status(hash, now) == ApiKeyStatus::Good)
@@ -241,14 +241,14 @@ impl State {
     }
 
     /// The oldest invitation that expired long enough ago to be deleted.
-    pub(crate) fn old_invitation(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_invitation(&self, now: Timestamp) -> Option<LogIndex> {
         self.invitations()
             .find(|invitation| now.ms_since(invitation.expires_at) >= EXPIRED_INVITATION_LIFE_MS)
             .map(|invitation| invitation.index)
     }
 
     /// The API key that expired first, if it expired long enough ago to be deleted.
-    pub(crate) fn old_api_key(&self, now: Moment) -> Option<&Arc<ApiKey>> {
+    pub(crate) fn old_api_key(&self, now: Timestamp) -> Option<&Arc<ApiKey>> {
         let (_, index) = self
             .indexes
             .api_keys
@@ -335,7 +335,7 @@ impl State {
     /// If the deadline had passed before the wide revocation, the session counts as expired and not
     /// as revoked.
     #[must_use]
-    pub fn session_status(&self, session: &Session, now: Moment) -> SessionStatus {
+    pub fn session_status(&self, session: &Session, now: Timestamp) -> SessionStatus {
         if session.ended.is_none()
             && let Some(ending) = self.pending_ending(session)
         {
@@ -353,7 +353,7 @@ impl State {
         &self,
         user: &str,
         active_only: bool,
-        now: Moment,
+        now: Timestamp,
         after: Option<LogIndex>,
         limit: usize,
     ) -> Vec<Arc<Session>> {
@@ -385,7 +385,7 @@ impl State {
     pub fn newest_sessions_of_user(
         &self,
         user: &str,
-        now: Moment,
+        now: Timestamp,
         most: usize,
     ) -> Vec<Arc<Session>> {
         let sessions = self.active_sessions_of(UserHash::for_user(Some(user)), 0, now);
@@ -399,7 +399,7 @@ impl State {
     pub fn sessions_of_application(
         &self,
         application: &str,
-        now: Moment,
+        now: Timestamp,
         within: Range<LogIndex>,
         most: usize,
     ) -> (Vec<LogIndex>, Option<LogIndex>) {
@@ -430,7 +430,7 @@ impl State {
         &self,
         user: UserHash,
         from: LogIndex,
-        now: Moment,
+        now: Timestamp,
     ) -> impl DoubleEndedIterator<Item = Arc<Session>> {
         let uncovered = self
             .indexes
@@ -444,7 +444,7 @@ impl State {
 
     /// How many sessions a revocation would end at `now`.
     #[must_use]
-    pub fn count_revocable(&self, selector: &Selector, now: Moment) -> u64 {
+    pub fn count_revocable(&self, selector: &Selector, now: Timestamp) -> u64 {
         match selector {
             Selector::SessionId(id) => self.count_active(self.session(id), now),
             Selector::Version(session) => self.count_active(self.session(&session.session_id), now),
@@ -467,7 +467,7 @@ impl State {
         }
     }
 
-    fn count_active(&self, session: Option<Arc<Session>>, now: Moment) -> u64 {
+    fn count_active(&self, session: Option<Arc<Session>>, now: Timestamp) -> u64 {
         session.map_or(0, |it| {
             u64::from(self.session_status(&it, now) == SessionStatus::Active)
         })
@@ -479,7 +479,7 @@ impl State {
     pub(crate) fn count_active_of(
         &self,
         user: UserHash,
-        now: Moment,
+        now: Timestamp,
         counts: impl Fn(&Session) -> bool,
     ) -> u64 {
         let at_most = self.indexes.active_of(user);
@@ -492,7 +492,7 @@ impl State {
     }
 
     /// Exact up to [`COUNTED_EXACTLY_MAX`]. Above it, as [`State::count_active_of`].
-    pub(crate) fn count_active_below(&self, rev: LogIndex, now: Moment) -> u64 {
+    pub(crate) fn count_active_below(&self, rev: LogIndex, now: Timestamp) -> u64 {
         let at_most = self.indexes.active_below(rev);
         if at_most > COUNTED_EXACTLY_MAX {
             return at_most;
@@ -509,7 +509,7 @@ impl State {
 
     /// The lowest start index from which on every session started at `moment` or later. Start
     /// indexes rise with time, so a binary search finds it without visiting all sessions.
-    pub(crate) fn first_rev_from(&self, moment: Moment) -> LogIndex {
+    pub(crate) fn first_rev_from(&self, moment: Timestamp) -> LogIndex {
         // Sessions that started before time was set back have ended, and their times cannot be
         // compared.
         let set_back = self.tables.time.only().map_or(0, |time| time.recovered_by);
@@ -551,7 +551,7 @@ impl State {
     /// The `rev` and the deadline of expired sessions whose ending no record has yet. Earliest
     /// deadline first, at most `max`.
     #[must_use]
-    pub fn due(&self, now: Moment, max: usize) -> Vec<(LogIndex, Moment)> {
+    pub fn due(&self, now: Timestamp, max: usize) -> Vec<(LogIndex, Timestamp)> {
         self.indexes
             .deadlines
             .range(..=(now, LogIndex::MAX))
@@ -568,7 +568,7 @@ impl State {
 
     /// Whether `DeleteExpired` would delete anything at `now`.
     #[must_use]
-    pub fn has_expired_records(&self, now: Moment) -> bool {
+    pub fn has_expired_records(&self, now: Timestamp) -> bool {
         let of_sessions = self.old_tombstone(now).is_some() || self.old_revocation(now).is_some();
         let of_callers = self.old_outcome(now).is_some()
             || self.old_keyed(now).is_some()
@@ -589,20 +589,20 @@ impl State {
     }
 
     /// Whether the audit log has too many entries, or its first one is too old.
-    pub(crate) fn has_audit_to_forget(&self, now: Moment) -> bool {
+    pub(crate) fn has_audit_to_forget(&self, now: Timestamp) -> bool {
         let (chain, entries) = (self.audit_chain(), &self.tables.audit);
         entries.len() as u64 > chain.entries_max
             || entries.first().is_some_and(|it| chain.is_too_old(it, now))
     }
 
-    pub(crate) fn old_tombstone(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_tombstone(&self, now: Timestamp) -> Option<LogIndex> {
         let old = self.tombstone_older_than(
             self.policy()
                 .tombstone_retention_ms
                 .max(TOMBSTONE_LIFE_MIN_MS),
             now,
         );
-        let from_the_future = |ends: &BTreeSet<(Moment, LogIndex)>| {
+        let from_the_future = |ends: &BTreeSet<(Timestamp, LogIndex)>| {
             let last = ends.last().filter(|(at, _)| *at > now);
             last.map(|(_, rev)| *rev)
         };
@@ -614,7 +614,7 @@ impl State {
     /// `max_staleness`, for nodes that learned of it late. The revocation of a clock recovery is
     /// kept for years, so the search passes over it. That is safe, because a subscriber from before
     /// the recovery must start again anyway.
-    pub(crate) fn old_revocation(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_revocation(&self, now: Timestamp) -> Option<LogIndex> {
         let margin_ms = self.policy_in_force().max_staleness_ms(now);
         let useless = |it: &&Arc<RevocationEntry>| {
             now.ms_since(self.known_until(it, now)) > margin_ms || it.at > now
@@ -629,7 +629,7 @@ impl State {
     }
 
     /// The oldest remembered outcome, if its command can no longer be repeated.
-    pub(crate) fn old_outcome(&self, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn old_outcome(&self, now: Timestamp) -> Option<LogIndex> {
         self.tables
             .outcomes
             .first()

@@ -2,7 +2,7 @@
 
 use crate::bounds::KEY_TOMBSTONE_LIFE_MIN_MS;
 use crate::{State, TOMBSTONE_LIFE_MIN_MS};
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::BTreeSet;
 
 impl State {
@@ -10,7 +10,7 @@ impl State {
     /// Anonymous sessions and old tombstones count as free capacity, because a login can evict
     /// them.
     #[must_use]
-    pub fn last_places_for_logins(&self, now: Moment) -> Option<u64> {
+    pub fn last_places_for_logins(&self, now: Timestamp) -> Option<u64> {
         let max = self.policy().sessions_max;
         let plenty = max.div_ceil(10);
         let taken = self.tables.sessions.len() as u64 - self.visitors();
@@ -30,7 +30,7 @@ impl State {
 
     /// The oldest tombstone, if it was kept for more than `ms`. One that tells late writes is kept
     /// for at least [`KEY_TOMBSTONE_LIFE_MIN_MS`].
-    pub(crate) fn tombstone_older_than(&self, ms: u64, now: Moment) -> Option<LogIndex> {
+    pub(crate) fn tombstone_older_than(&self, ms: u64, now: Timestamp) -> Option<LogIndex> {
         let key_ms = ms.max(KEY_TOMBSTONE_LIFE_MIN_MS);
         older_than(&self.indexes.ends, ms, now)
             .chain(older_than(&self.indexes.key_ends, key_ms, now))
@@ -39,9 +39,9 @@ impl State {
 }
 
 fn older_than(
-    ends: &BTreeSet<(Moment, LogIndex)>,
+    ends: &BTreeSet<(Timestamp, LogIndex)>,
     ms: u64,
-    now: Moment,
+    now: Timestamp,
 ) -> impl Iterator<Item = LogIndex> {
     let old = ends
         .iter()

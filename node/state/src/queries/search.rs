@@ -4,7 +4,7 @@
 use crate::State;
 use crate::index::live::UserHash;
 use curfew_model::codec::decode_head;
-use curfew_model::domain::{LogIndex, Moment, Session, SessionStatus};
+use curfew_model::domain::{LogIndex, Session, SessionStatus, Timestamp};
 
 /// How many live sessions of a user are read for a count, and how many ended ones.
 const READ_MAX: usize = if cfg!(test) { 4 } else { 500 };
@@ -54,7 +54,7 @@ pub struct SessionCounts {
     /// The sessions that have ended, and whose record is still kept.
     pub ended: u64,
     /// When one of them was last seen.
-    pub last_seen_at: Moment,
+    pub last_seen_at: Timestamp,
 }
 
 impl SessionCounts {
@@ -102,7 +102,7 @@ impl State {
     /// Only the newest sessions are read. If the user has more, the counts come from the indexes,
     /// where an expired session is active until an entry records its ending.
     #[must_use]
-    pub fn count_sessions_of_user(&self, user: &str, now: Moment) -> SessionCounts {
+    pub fn count_sessions_of_user(&self, user: &str, now: Timestamp) -> SessionCounts {
         let user = UserHash::for_user(Some(user));
         let revs = || self.indexes.users.newest_revs(user, LogIndex::MAX);
         let newest = revs().into_iter().flat_map(|revs| revs.take(READ_MAX));

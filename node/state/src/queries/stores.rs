@@ -1,9 +1,9 @@
 //! Queries about each application's stored sessions: their configured fields and their counts.
 
 use crate::State;
-use crate::rows::{ApplicationStore, Walk};
+use crate::rows::{ApplicationStore, Reindex};
 use curfew_model::domain::{
-    LogIndex, Moment, PLAIN_QUOTA_DEFAULT_BYTES, Session, SessionStatus, SessionWriter,
+    LogIndex, PLAIN_QUOTA_DEFAULT_BYTES, Session, SessionStatus, SessionWriter, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -123,14 +123,15 @@ impl State {
 
     /// The reindex that the leader is running, if any.
     #[must_use]
-    pub fn walk(&self) -> Option<Walk> {
-        self.tables.walk.only().map(|it| **it)
+    pub fn reindex(&self) -> Option<Reindex> {
+        self.tables.reindex.only().map(|it| **it)
     }
 
     /// The running reindex, if it has not yet reached the session with this start index.
     #[must_use]
-    pub fn walk_before(&self, rev: LogIndex) -> Option<Walk> {
-        self.walk().filter(|it| (it.next..it.index).contains(&rev))
+    pub fn reindex_before(&self, rev: LogIndex) -> Option<Reindex> {
+        self.reindex()
+            .filter(|it| (it.next..it.index).contains(&rev))
     }
 
     /// The counts of stored sessions, by application and by the number of the database.
@@ -151,7 +152,7 @@ impl State {
     /// How many stored sessions are active in the applications that `is_wanted` accepts. Takes
     /// constant time. So for a moment after more than a thousand have ended together, it is too high.
     #[must_use]
-    pub fn count_stored(&self, is_wanted: impl Fn(&str) -> bool, now: Moment) -> u64 {
+    pub fn count_stored(&self, is_wanted: impl Fn(&str) -> bool, now: Timestamp) -> u64 {
         let wanted = self.stored_counts().iter().filter(|(it, _)| is_wanted(it));
         let databases = wanted.flat_map(|(_, databases)| databases.values());
         let unended: u64 = databases.map(|counts| counts.sessions).sum();

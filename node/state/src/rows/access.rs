@@ -6,7 +6,8 @@ use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::command::GivenAwayCounts;
 use curfew_model::domain::{
-    AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, Moment, SecretHash,
+    AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, SecretHash,
+    Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -65,13 +66,13 @@ pub struct Stolen {
     pub invitations: u64,
 }
 
-/// What `EndStolen` has done, and what the periodic tasks still have to delete.
+/// What `RevokeExposed` has done, and what the periodic tasks still have to delete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StolenEnded {
     /// The index of the entry with this command.
     pub index: LogIndex,
     /// When the command was applied, by cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
     /// The id of the cluster secret that this command introduced.
     pub secret_id: [u8; 8],
     /// How much has ended.
@@ -134,7 +135,7 @@ pub struct AuditChain {
 impl AuditChain {
     /// An entry that is as far in the future is from a time that was set back. It counts too, or it
     /// would keep all later entries.
-    pub(crate) fn is_too_old(&self, entry: &AuditEntry, now: Moment) -> bool {
+    pub(crate) fn is_too_old(&self, entry: &AuditEntry, now: Timestamp) -> bool {
         let seconds = now.0.abs_diff(entry.record.at.0) / 1_000;
         self.retention_seconds.is_some_and(|max| seconds >= max)
     }

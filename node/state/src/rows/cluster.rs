@@ -3,7 +3,7 @@
 use crate::table::Record;
 use curfew_model::codec::LevelNumber;
 use curfew_model::domain::{
-    CaRing, ClusterId, JwtTyp, Keyring, LogIndex, Moment, NodeId, PolicyInForce, StoreUuid,
+    CaRing, ClusterId, JwtTyp, Keyring, LogIndex, NodeId, PolicyInForce, StoreUuid, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +115,7 @@ impl Record for CaRing {
 /// The cluster time, and how often it was set back.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterTime {
-    pub(crate) last_at: Moment,
+    pub(crate) last_at: Timestamp,
     /// How often cluster time was set back.
     pub(crate) recoveries: u16,
     /// The index of the entry that last set it back; 0 if none did.

@@ -22,7 +22,7 @@ pub(crate) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
 pub(crate) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
 pub use sessions::SessionData;
 pub(crate) use sessions::{Cutoff, Floor, Reach, UserReach};
-pub use stores::{ApplicationStore, Walk};
+pub use stores::{ApplicationStore, Reindex};
 pub(crate) use stores::{Exclusion, Import, KeyMove};
 
 use super::accepting::Accepting;
@@ -70,7 +70,7 @@ pub(crate) struct StateTables {
     pub(crate) applications: Table<Application>,
     pub(crate) stores: Table<ApplicationStore>,
     pub(crate) exclusions: Table<Exclusion>,
-    pub(crate) walk: Table<Walk>,
+    pub(crate) reindex: Table<Reindex>,
     pub(crate) cas: Table<CaRing>,
     pub(crate) providers: Table<AddedProvider>,
     pub(crate) links: PackedTable<LinkedSession>,
@@ -112,7 +112,7 @@ impl StateTables {
             .chain(self.applications.rows())
             .chain(self.stores.rows())
             .chain(self.exclusions.rows())
-            .chain(self.walk.rows())
+            .chain(self.reindex.rows())
             .chain(self.cas.rows())
             .chain(self.providers.rows())
             .chain(self.links.rows())
@@ -176,7 +176,7 @@ impl StateTables {
             Application::TAG => self.applications.load(key, value, digest),
             ApplicationStore::TAG => self.stores.load(key, value, digest),
             Exclusion::TAG => self.exclusions.load(key, value, digest),
-            Walk::TAG => self.walk.load(key, value, digest),
+            Reindex::TAG => self.reindex.load(key, value, digest),
             CaRing::TAG => self.cas.load(key, value, digest),
             AddedProvider::TAG => self.providers.load(key, value, digest),
             LinkedSession::TAG => self.links.load(key, value, digest).map(drop),

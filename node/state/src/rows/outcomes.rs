@@ -1,7 +1,7 @@
 //! The rows that remember the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
-use curfew_model::domain::{CommandId, LogIndex, Moment, SealedSecret};
+use curfew_model::domain::{CommandId, LogIndex, SealedSecret, Timestamp};
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub(crate) struct Remembered {
     /// The command's id.
     pub(crate) id: CommandId,
     /// The last moment at which the command may be repeated.
-    pub(crate) until: Moment,
+    pub(crate) until: Timestamp,
     /// The result to return to a repetition.
     pub(crate) answer: StoredOutcome,
 }
@@ -55,7 +55,7 @@ pub(crate) struct IdempotentWrite {
     /// The index of the first entry.
     pub(crate) index: LogIndex,
     /// When the write was done.
-    pub(crate) at: Moment,
+    pub(crate) at: Timestamp,
     /// The id of the command that did the write. It distinguishes a node that repeats its proposal
     /// from a caller that repeats its request.
     pub(crate) command: CommandId,
@@ -73,7 +73,7 @@ impl IdempotentWrite {
     /// Whether the write was done more than `ms` before `now`. A write with a time in the future
     /// counts as old too: cluster time was set back since then (`recover clock`), and the row would
     /// otherwise stay for years.
-    pub(crate) fn is_older_than(&self, ms: u64, now: Moment) -> bool {
+    pub(crate) fn is_older_than(&self, ms: u64, now: Timestamp) -> bool {
         self.at > now || now.ms_since(self.at) > ms
     }
 }

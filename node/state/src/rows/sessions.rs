@@ -3,8 +3,8 @@
 use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Blob, Cause, Ending, ImportOrigin, LogIndex, Moment, RevocationEntry, Revoked, SealedSecret,
-    Session,
+    Blob, Cause, Ending, ImportOrigin, LogIndex, RevocationEntry, Revoked, SealedSecret, Session,
+    Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,7 @@ pub(crate) struct Cutoff {
     /// The index of the entry.
     pub(crate) index: LogIndex,
     /// The cluster time of the entry.
-    pub(crate) at: Moment,
+    pub(crate) at: Timestamp,
     /// Which sessions it covers.
     pub(crate) reach: Reach,
     /// The name of the API key that revoked, or `operator`.

@@ -2,7 +2,7 @@
 
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::domain::{LogIndex, Moment, PlainKeys, SessionFields};
+use curfew_model::domain::{LogIndex, PlainKeys, SessionFields, Timestamp};
 use serde::{Deserialize, Serialize};
 
 // Key space 26: the stores of applications. Key: the index of the entry that first wrote the row.
@@ -52,7 +52,7 @@ pub(crate) struct Import {
     /// The index of the entry that opened it. Later exclusions count for it.
     pub(crate) opened: LogIndex,
     /// When it last ran, accurate to an hour.
-    pub(crate) ran_at: Moment,
+    pub(crate) ran_at: Timestamp,
     /// Whether the cluster still records exclusions for it.
     pub(crate) is_open: bool,
 }
@@ -94,14 +94,14 @@ impl Record for Exclusion {
 
 /// Which stored sessions the leader has yet to read again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Walk {
+pub struct Reindex {
     /// The index of the entry that began it. Later sessions need no second reading.
     pub index: LogIndex,
     /// The start index at which the reindex resumes.
     pub next: LogIndex,
 }
 
-impl Record for Walk {
+impl Record for Reindex {
     const TAG: u8 = 28;
     type Key = ();
 

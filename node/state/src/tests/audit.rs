@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 fn record(n: u64) -> AuditRecord {
     AuditRecord {
-        at: Moment(DAY + n),
+        at: Timestamp(DAY + n),
         key_name: "root".to_owned(),
         key_id: None,
         client: "127.0.0.1".to_owned(),

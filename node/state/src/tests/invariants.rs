@@ -151,7 +151,7 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
         18 => set_fields(),
         19 => open_import(pick.is_multiple_of(2)),
         20..=22 => Command::Reread(Reread {
-            walk: world.state.walk().map_or(0, |walk| walk.index),
+            reindex: world.state.reindex().map_or(0, |reindex| reindex.index),
             sessions: vec![RereadSession {
                 link,
                 rev,

@@ -63,9 +63,9 @@ fn g5_repeated_start_revives_nothing() {
     // Another node has drawn another id and another token for the same request.
     let again = world.apply_keyed(name(1, 1, 2), Command::Start(start("ann", 2)));
     assert_eq!((again.index, again.events.len()), (first.index, 0));
-    let told = replayed(again.outcome);
+    let reported = replayed(again.outcome);
     assert_eq!(
-        (told.index, told.session, told.sealed),
+        (reported.index, reported.session, reported.sealed),
         (first.index, Some(world.session(1)), Some(sealed(1))),
         "the first secret, not the second"
     );
@@ -264,7 +264,7 @@ fn write_from_the_future_counts_as_old() {
         Some(IdempotentEnding::Same(_))
     ));
     assert_eq!(
-        world.state.done_before(&named(1), Moment(before.0 - 1)),
+        world.state.done_before(&named(1), Timestamp(before.0 - 1)),
         None,
         "cluster time was set back"
     );

@@ -13,9 +13,9 @@ mod receipts;
 mod recover;
 mod restore;
 pub(crate) mod secrets;
+mod sequence_ids;
 pub(crate) mod sessions;
 pub(crate) mod stored;
-mod tickets;
 mod time;
 mod webhooks;
 
@@ -25,8 +25,8 @@ use curfew_model::command::{
     Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
 };
 use curfew_model::domain::{
-    ClusterId, CommandId, Ending, Keyring, LogIndex, Moment, Policy, Revocation, SecretHash,
-    Session, SessionId, SessionStatus, StateLimit, TokenHash,
+    ClusterId, CommandId, Ending, Keyring, LogIndex, Policy, Revocation, SecretHash, Session,
+    SessionId, SessionStatus, StateLimit, Timestamp, TokenHash,
 };
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ const DAY: u64 = 24 * HOUR;
 pub(crate) struct World {
     state: State,
     index: LogIndex,
-    now: Moment,
+    now: Timestamp,
 }
 
 impl World {
@@ -66,7 +66,7 @@ impl World {
         Self {
             state: State::default(),
             index: 0,
-            now: Moment(DAY),
+            now: Timestamp(DAY),
         }
     }
 
@@ -80,7 +80,7 @@ impl World {
             drawn_at: self.now.max(self.state.last_at()),
             command,
             idempotency: None,
-            ticket: None,
+            sequence_id: None,
         }
     }
 
@@ -153,7 +153,7 @@ impl World {
         self.run(Command::Expire(Expire { due }))
     }
 
-    fn touch(&mut self, n: u8, at: Moment) -> Outcome {
+    fn touch(&mut self, n: u8, at: Timestamp) -> Outcome {
         let rev = self.session(n).rev;
         self.run(Command::Touch(Touch {
             seen: vec![(rev, at)],
@@ -230,7 +230,7 @@ fn patch(session: &Session) -> Patch {
 }
 
 /// The revocations that this entry reported to the feed.
-fn told(applied: &Applied) -> Vec<Revocation> {
+fn reported(applied: &Applied) -> Vec<Revocation> {
     let entries = applied.events.iter().filter_map(|event| {
         if let Event::Revoked(entry) = event {
             Some(entry)

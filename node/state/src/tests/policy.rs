@@ -15,8 +15,8 @@ fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
         kid: kid.to_owned(),
         alg,
         state,
-        created_at: Moment(1),
-        signs_from: signs.then_some(Moment(1)),
+        created_at: Timestamp(1),
+        signs_from: signs.then_some(Timestamp(1)),
         signed_until: None,
         unpublished_at: None,
         retires_at: None,
@@ -442,8 +442,8 @@ fn session_limit_ignores_expired_sessions() {
             mode: LimitMode::EvictOldest(()),
         })
     });
-    let told = told(&world.apply(Command::Start(many(2_004, HOUR))));
-    assert_eq!(told, [], "there was room for one more");
+    let reported = reported(&world.apply(Command::Start(many(2_004, HOUR))));
+    assert_eq!(reported, [], "there was room for one more");
     assert_eq!(
         world.apply(Command::Start(many(2_005, HOUR))).events.len(),
         2,

@@ -25,7 +25,7 @@ pub(super) fn provider() -> Provider {
 
 /// A login of ada at this second of the provider.
 pub(super) fn link(sid: Option<&str>, second: u64) -> Link {
-    provider().link("ada", sid, Moment(second * SECOND))
+    provider().link("ada", sid, Timestamp(second * SECOND))
 }
 
 impl World {
@@ -61,7 +61,7 @@ impl World {
         ProviderLogout {
             provider: self.state.provider("id").map_or(0, |it| it.index),
             subjects: provider().logged_out(Some("ada"), sid),
-            issued_at: Moment(second * SECOND),
+            issued_at: Timestamp(second * SECOND),
             unlinked: None,
             reason: "logout at the provider id".to_owned(),
             sid: None,
@@ -74,7 +74,7 @@ impl World {
     }
 }
 
-pub(super) fn unlinked(user: &str, started_by: Moment) -> Option<UnlinkedSessions> {
+pub(super) fn unlinked(user: &str, started_by: Timestamp) -> Option<UnlinkedSessions> {
     Some(UnlinkedSessions {
         application: "shop".to_owned(),
         user_id: user.to_owned(),
@@ -93,11 +93,11 @@ fn logout_ends_only_the_logins_that_it_names() {
     world.start_linked(2, link(None, 10));
     world.start_linked(3, link(Some("b"), 10));
     world.start_linked(4, link(Some("a"), 11));
-    world.start_linked(5, other.link("ada", Some("a"), Moment(0)));
+    world.start_linked(5, other.link("ada", Some("a"), Timestamp(0)));
     world.start("ada", 6);
     world.reload();
     assert_eq!(
-        told(&world.apply(Command::LogOut(world.logout(Some("a"), 10)))).len(),
+        reported(&world.apply(Command::LogOut(world.logout(Some("a"), 10)))).len(),
         2
     );
     assert!(matches!(world.ending(1).cause, Cause::Revoked(it) if it.by == "provider id"));
@@ -164,7 +164,7 @@ fn walk_ends_a_login_from_before_the_provider() {
     assert_eq!(world.log_out(None, 10), Outcome::Count(0));
     let session = world.state.session_by_token(&token(1)).unwrap();
     world.run(Command::Reread(Reread {
-        walk: world.state.walk().unwrap().index,
+        reindex: world.state.reindex().unwrap().index,
         sessions: vec![RereadSession {
             rev: session.rev,
             versions: (session.version, 1),
@@ -256,7 +256,11 @@ fn link_outlasts_the_token_that_named_the_user() {
             ..provider()
         };
         world.run(Command::AddProvider(Box::new(provider.clone())));
-        world.save_linked(EXPRESS, 1, Some(provider.link(sub, None, Moment(SECOND))));
+        world.save_linked(
+            EXPRESS,
+            1,
+            Some(provider.link(sub, None, Timestamp(SECOND))),
+        );
         world.save_without_user(1, None);
         if let Some(user) = next_user {
             let mut put = world.put_of(EXPRESS, Read::default(), 1, user, "data");

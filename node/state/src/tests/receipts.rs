@@ -11,7 +11,7 @@ fn receipt(index: LogIndex) -> Receipt {
         cluster: CLUSTER,
         index,
         first_index: index,
-        at: Moment(DAY),
+        at: Timestamp(DAY),
         node_id: 1,
         is_of_admin: true,
         revoked: Revoked {

@@ -17,7 +17,7 @@ pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(1),
+        created_at: Timestamp(1),
         signs_from: None,
         signed_until: None,
         unpublished_at: None,
@@ -32,7 +32,7 @@ pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     }
 }
 
-fn recover(to: Moment, kids: [&str; 2]) -> Command {
+fn recover(to: Timestamp, kids: [&str; 2]) -> Command {
     let keys = vec![
         key(kids[0], SigningKeyState::Signing(())),
         key(kids[1], SigningKeyState::Next(())),
@@ -47,8 +47,8 @@ fn recover(to: Moment, kids: [&str; 2]) -> Command {
 }
 
 /// A cluster that was formed while its clocks were ten years ahead, and the right time.
-fn poisoned() -> (World, Moment) {
-    let right = Moment(DAY);
+fn poisoned() -> (World, Timestamp) {
+    let right = Timestamp(DAY);
     let mut world = World::unformed();
     world.now = right.plus_ms(DECADE);
     let Command::Init(plain) = init(Policy::default()) else {
@@ -108,7 +108,7 @@ fn recovery_ends_all_keys_and_feed_positions() {
     world.start("ann", 1);
     let applied = world.apply(recover(right, ["c", "d"]));
     let index = world.index;
-    let scopes: Vec<RevocationScope> = told(&applied).into_iter().map(|it| it.scope).collect();
+    let scopes: Vec<RevocationScope> = reported(&applied).into_iter().map(|it| it.scope).collect();
     let kid = |kid: &str| {
         RevocationScope::Key(SigningKeyScope {
             kid: kid.to_owned(),
@@ -200,10 +200,10 @@ fn repeated_recovery_is_done_once() {
 
 #[test]
 fn recovery_works_with_any_stamp() {
-    for drawn_at in [Moment(0), Moment(u64::MAX)] {
+    for drawn_at in [Timestamp(0), Timestamp(u64::MAX)] {
         let (mut world, right) = poisoned();
         world.start("ann", 1);
-        world.now = Moment(u64::MAX);
+        world.now = Timestamp(u64::MAX);
         let request = Request {
             drawn_at,
             ..world.request(recover(right, ["c", "d"]))
@@ -455,7 +455,7 @@ proptest! {
                 RecoveryAct::Sweep => Command::DeleteExpired(DeleteExpired { max: 2 }),
                 RecoveryAct::Recover(ms) => {
                     kids += 2;
-                    recover(Moment(before.0.0.saturating_sub(ms)), [&format!("k{kids}"), &format!("k{}", kids + 1)])
+                    recover(Timestamp(before.0.0.saturating_sub(ms)), [&format!("k{kids}"), &format!("k{}", kids + 1)])
                 }
                 RecoveryAct::Stale(n) => {
                     sent = stale.pop().unwrap_or(stamp);

@@ -68,7 +68,7 @@ fn backed_up() -> World {
     world
 }
 
-fn new_cluster(now: Moment, sessions: OldSessions) -> NewCluster {
+fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
     let text = |text: &str| text.to_owned();
     let record = AuditRecord {
         at: now,
@@ -210,7 +210,7 @@ fn wide_revocation_covers_sessions_after_the_backup() {
     };
     let unknown = old.start("bob", 3);
     world.restore(OldSessions::Resurrect);
-    let scopes: Vec<_> = told(&world.revoke_user("bob", None))
+    let scopes: Vec<_> = reported(&world.revoke_user("bob", None))
         .into_iter()
         .map(|it| it.scope)
         .collect();
@@ -240,19 +240,19 @@ fn restored_state_goes_on_after_a_reload() {
 
 #[test]
 fn time_of_a_restore_never_goes_back() {
-    for (now, expected) in [(Moment(1), DAY), (Moment(9 * DAY), 9 * DAY)] {
+    for (now, expected) in [(Timestamp(1), DAY), (Timestamp(9 * DAY), 9 * DAY)] {
         let mut world = backed_up();
         world
             .state
             .restore(new_cluster(now, OldSessions::Resurrect))
             .unwrap();
-        assert_eq!(world.state.last_at(), Moment(expected));
+        assert_eq!(world.state.last_at(), Timestamp(expected));
     }
 }
 
 #[test]
 fn state_without_a_cluster_is_not_restored() {
-    let refused = State::default().restore(new_cluster(Moment(1), OldSessions::Resurrect));
+    let refused = State::default().restore(new_cluster(Timestamp(1), OldSessions::Resurrect));
     assert!(refused.unwrap_err().to_string().contains("name no cluster"));
 }
 
@@ -295,7 +295,7 @@ fn every_kind_of_later_end_holds() {
             .filter(|nth| !world.is_active(*nth))
             .collect::<Vec<_>>()
     };
-    let state = |world: &mut World, scope| world.state.end_revoked(&scope, Moment(0));
+    let state = |world: &mut World, scope| world.state.end_revoked(&scope, Timestamp(0));
     state(
         &mut world,
         RevocationScope::User(UserScope {
@@ -314,11 +314,11 @@ fn every_kind_of_later_end_holds() {
     );
     assert_eq!(ended(&world), [2, 4, 5]);
     let same = Fingerprint::of_session(&world.state.session(&id(6)).unwrap());
-    world.state.end_changed(&id(6), same, Moment(0));
+    world.state.end_changed(&id(6), same, Timestamp(0));
     assert_eq!(ended(&world), [2, 4, 5]);
     world
         .state
-        .end_changed(&id(6), Fingerprint([0; 16]), Moment(0));
+        .end_changed(&id(6), Fingerprint([0; 16]), Timestamp(0));
     assert_eq!(ended(&world), [2, 4, 5, 6]);
     state(
         &mut world,

@@ -3,18 +3,18 @@
 use super::stored::transactions::end;
 use super::*;
 use crate::proposers::{GAPS_MAX, PROPOSERS_MAX};
-use curfew_model::command::{RenewStoredSession, Ticket};
+use curfew_model::command::{RenewStoredSession, WriteSequenceId};
 use curfew_model::domain::{LimitMode, SessionLimit};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-const CLOSED: Outcome = Outcome::Refused(Refusal::TicketClosed(()));
+const CLOSED: Outcome = Outcome::Refused(Refusal::SequenceIdClosed(()));
 
 impl World {
     /// Applies an attempt of a write, while the callers of all earlier writes still wait.
     fn attempt(&mut self, number: u64, command: Command) -> Applied {
         self.attempt_with(
-            Ticket {
+            WriteSequenceId {
                 proposer: 7,
                 number,
                 oldest_open: 0,
@@ -23,16 +23,16 @@ impl World {
         )
     }
 
-    fn attempt_with(&mut self, ticket: Ticket, command: Command) -> Applied {
+    fn attempt_with(&mut self, sequence_id: WriteSequenceId, command: Command) -> Applied {
         self.apply_request(Request {
-            ticket: Some(ticket),
+            sequence_id: Some(sequence_id),
             ..self.request(command)
         })
     }
 
     fn is_decided(&mut self, proposer: u64, number: u64, oldest_open: u64) -> bool {
         self.attempt_with(
-            Ticket {
+            WriteSequenceId {
                 proposer,
                 number,
                 oldest_open,

@@ -8,7 +8,7 @@ fn an_earlier_stamp_counts_as_the_last_one() {
     let mut world = World::new();
     world.start("ann", 1);
     let before = world.state.last_at();
-    world.now = Moment(5);
+    world.now = Timestamp(5);
     let late = world.start("ann", 2);
     assert_eq!((late.started_at, world.state.last_at()), (before, before));
 }
@@ -17,9 +17,9 @@ fn an_earlier_stamp_counts_as_the_last_one() {
 fn largest_stamp_breaks_nothing() {
     let mut world = World::new();
     world.start("ann", 1);
-    world.now = Moment(u64::MAX);
+    world.now = Timestamp(u64::MAX);
     assert_eq!(world.expire_due(), Outcome::Count(1));
-    assert_eq!(world.state.last_at(), Moment(u64::MAX).plus_ms(0));
+    assert_eq!(world.state.last_at(), Timestamp(u64::MAX).plus_ms(0));
     assert!(!world.is_active(1));
 }
 

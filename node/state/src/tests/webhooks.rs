@@ -6,8 +6,8 @@ use super::*;
 use crate::OldSessions;
 use crate::bounds::{OUTBOX_LIFE_MS, OUTBOX_SIZE_MAX};
 use curfew_model::command::{
-    AddApplication, ChangeWebhook, CreateApiKey, EndStolen, GivenAway, GivenAwayCounts, NewWebhook,
-    NoteDelivery, Reseal, Resealed, WebhookChange,
+    AddApplication, ChangeWebhook, CreateApiKey, GivenAway, GivenAwayCounts, NewWebhook,
+    NoteDelivery, Reseal, Resealed, RevokeExposed, WebhookChange,
 };
 use curfew_model::domain::{
     ApiKeyId, EncryptedKind, RevocationScope, SealedSecret, Webhook, WebhookHeaders, WebhookPause,
@@ -111,9 +111,9 @@ fn receiver_learns_of_dropped_messages() {
     assert_eq!(world.webhook("dead").dropped_through, Some(all[1]));
     world.wait(OUTBOX_LIFE_MS + 1);
     world.trim();
-    for (told, left) in [(all[1], Some(all[21])), (all[21], None)] {
+    for (reported, left) in [(all[1], Some(all[21])), (all[21], None)] {
         world.run(Command::NoteDelivery(NoteDelivery {
-            dropped_through: Some(told),
+            dropped_through: Some(reported),
             ..world.delivered("dead", 0)
         }));
         assert_eq!(world.webhook("dead").dropped_through, left);
@@ -211,7 +211,7 @@ fn both_secrets_of_a_rotation_are_rewrapped() {
 fn theft_deletes_the_secret_and_reports_stored_logins() {
     let mut world = World::with_webhooks(&["crm"]);
     world.put(EXPRESS, Read::default(), 1, "ann", "data");
-    world.run(Command::EndStolen(EndStolen {
+    world.run(Command::RevokeExposed(RevokeExposed {
         keep_sessions: true,
         given_away: Some(GivenAway {
             rev_below: 0,

@@ -22,7 +22,7 @@ pub(crate) use shared::{LogState, WatchedLog};
 use super::entry::{ENTRY_BYTES_MAX, LogEntry, LogPos, Vote};
 use super::error::StoreError;
 use super::health::Thread;
-use super::keeper::Keeper;
+use super::maintenance::MaintenanceThread;
 use memory::LogMemory;
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ struct LogParts {
     jobs: mpsc::UnboundedSender<LogJob>,
     reads: Option<mpsc::Sender<Read>>,
     threads: [Thread; 2],
-    keeper: Option<Keeper>,
+    maintenance: Option<MaintenanceThread>,
 }
 
 struct Read {
@@ -59,7 +59,7 @@ impl Log {
     pub(crate) fn start(
         shared: Arc<LogState>,
         tables_durable: watch::Receiver<Option<LogPos>>,
-        keeper: Keeper,
+        maintenance: MaintenanceThread,
     ) -> Result<Self, StoreError> {
         let (jobs, queue) = mpsc::unbounded_channel();
         let (reads, mut asked) = mpsc::channel::<Read>(READS_MAX);
@@ -85,7 +85,7 @@ impl Log {
             jobs,
             reads: Some(reads),
             threads,
-            keeper: Some(keeper),
+            maintenance: Some(maintenance),
         })))
     }
 
@@ -274,10 +274,10 @@ impl Log {
         &self,
         change: impl FnOnce(&mut LogMemory) -> Result<Option<LogWork>, StoreError>,
     ) -> Result<(), StoreError> {
-        let (told, ending) = oneshot::channel();
+        let (reported, ending) = oneshot::channel();
         let answer = Box::new(move |result| {
             // Sending fails if the caller has stopped waiting.
-            let _ = told.send(result);
+            let _ = reported.send(result);
         });
         self.ask(0, answer, change).await?;
         ending.await.unwrap_or_else(|_| Err(self.over()))
@@ -333,7 +333,7 @@ impl Drop for LogParts {
         // If the writer has already ended, there is nothing to close.
         let _ = self.jobs.send(LogJob::Close);
         self.threads.iter_mut().for_each(Thread::join);
-        self.keeper = None;
+        self.maintenance = None;
         let promised = self
             .shared
             .health

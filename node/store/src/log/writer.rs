@@ -198,7 +198,7 @@ impl LogWriter {
 
     /// Writes and syncs all jobs, then gives all callers the same result.
     fn round(&mut self, jobs: Vec<LogJob>) -> AppendedEntries {
-        let (mut works, mut told) = (Vec::new(), Vec::new());
+        let (mut works, mut reported) = (Vec::new(), Vec::new());
         for job in jobs {
             if let LogJob::Write {
                 work,
@@ -207,12 +207,12 @@ impl LogWriter {
             } = job
             {
                 works.push(work);
-                told.push((answer, _room));
+                reported.push((answer, _room));
             }
         }
         let written = self.shared.health.check().and_then(|()| self.write(works));
         let ending = self.shared.health.watched(written);
-        for (answer, _room) in told {
+        for (answer, _room) in reported {
             answer(ending.as_ref().map(|_| ()).map_err(Clone::clone));
         }
         ending.unwrap_or_default()

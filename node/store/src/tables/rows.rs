@@ -7,7 +7,7 @@ use super::super::disk;
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
 use super::super::health::{Health, Stats};
-use super::super::keeper::free_bytes;
+use super::super::maintenance::free_bytes;
 use super::super::row::TablesMeta;
 use super::super::snapshots::SnapshotFile;
 use super::backlog::Checkpoint;

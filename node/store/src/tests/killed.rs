@@ -103,10 +103,10 @@ fn work_until_killed(dir: PathBuf) {
         )
         .unwrap();
     }
-    let (told, endings) = channel();
-    (0..IN_FLIGHT).for_each(|_| told.send(()).unwrap());
+    let (reported, endings) = channel();
+    (0..IN_FLIGHT).for_each(|_| reported.send(()).unwrap());
     for turn in 1.. {
-        next = work(&opened, next, turn, &told, &endings);
+        next = work(&opened, next, turn, &reported, &endings);
     }
 }
 
@@ -115,12 +115,12 @@ fn work(
     opened: &Opened,
     next: u64,
     turn: u64,
-    told: &std::sync::mpsc::Sender<()>,
+    reported: &std::sync::mpsc::Sender<()>,
     endings: &Receiver<()>,
 ) -> u64 {
     endings.recv().unwrap();
     let end = next + 1 + turn % 7;
-    let done = told.clone();
+    let done = reported.clone();
     let answer = move |result: Result<(), StoreError>| {
         result.unwrap();
         acknowledge("entry", end - 1);

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 pub(super) fn append(opened: &Opened, new: Vec<LogEntry>) {
-    let (told, ending) = channel();
+    let (reported, ending) = channel();
     block_on(
         opened
             .log
-            .append(new, move |result| told.send(result).unwrap()),
+            .append(new, move |result| reported.send(result).unwrap()),
     )
     .unwrap();
     ending.recv().unwrap().unwrap();

@@ -152,10 +152,10 @@ fn open_or_full(settings: &DataSettings) -> Option<Opened> {
 /// the acknowledged entries.
 fn append_until_full(opened: &Opened, mut next: u64) -> u64 {
     for _ in 0..20 {
-        let (told, ending) = channel();
+        let (reported, ending) = channel();
         let end = next + 10;
         let appended = block_on(opened.log.append(entries(next..end, 6_000), move |result| {
-            told.send(result).unwrap()
+            reported.send(result).unwrap()
         }));
         if appended.is_err() || ending.recv().unwrap().is_err() {
             break;

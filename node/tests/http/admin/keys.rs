@@ -172,11 +172,11 @@ fn withdrawn_key_is_refused_but_its_sessions_continue() {
     );
     // One log entry makes two events: a change of the keys, and the revocation of the key.
     events.next_named("keys");
-    let told = events.next_named("revocation");
-    let revocation = &told.data["revocations"][0];
+    let reported = events.next_named("revocation");
+    let revocation = &reported.data["revocations"][0];
     assert_eq!(
         (
-            &told.data["index"],
+            &reported.data["index"],
             &revocation["scope"],
             &revocation["kid"]
         ),
@@ -287,7 +287,7 @@ fn concurrent_rotations_count_once_each() {
 fn next_rotation_follows_the_policy() {
     let (node, _stopper) = crate::node::start_in("http-next-rotation");
     let moment = |value: &serde_json::Value| {
-        curfew_model::domain::Moment::from_rfc3339(value.as_str().expect("a text"))
+        curfew_model::domain::Timestamp::from_rfc3339(value.as_str().expect("a text"))
             .expect("a moment")
     };
     let change = |body| {

@@ -39,12 +39,15 @@ fn only_subscribers_that_know_changes_hear_of_them() {
     let changed = make_guest(node, &session, &json!({}));
     assert_eq!(changed["session"]["claims"], json!({"role": "guest"}));
     assert_eq!(changed["older_verifiers"], 1, "{changed}");
-    let told = newer.next_named("revocation").data;
+    let reported = newer.next_named("revocation").data;
     assert_eq!(
-        (&told["index"], &told["revocations"][0]["scope"]),
+        (&reported["index"], &reported["revocations"][0]["scope"]),
         (&changed["index"], &json!("change"))
     );
-    assert_eq!(told["revocations"][0]["session_id"], session.id.as_str());
+    assert_eq!(
+        reported["revocations"][0]["session_id"],
+        session.id.as_str()
+    );
     let ended = node
         .post(
             "/v1/sessions/revoke",

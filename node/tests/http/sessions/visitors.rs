@@ -126,7 +126,7 @@ fn visitor_lives_no_longer_than_the_policy_allows() {
     let ends_after = |session: &Value| {
         let at = |name: &str| {
             let text = session[name].as_str().expect("a time");
-            curfew_model::domain::Moment::from_rfc3339(text).expect("a time")
+            curfew_model::domain::Timestamp::from_rfc3339(text).expect("a time")
         };
         at("expires_at").ms_since(at("last_seen_at")) / 1_000
     };

@@ -2,7 +2,7 @@
 
 use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
 use curfew_model::domain::{
-    ApiKey, ApiKeyId, LogIndex, Moment, PreviousApiKey, ROOT_KEY_NAME, SecretHash,
+    ApiKey, ApiKeyId, LogIndex, PreviousApiKey, ROOT_KEY_NAME, SecretHash, Timestamp,
 };
 use curfew_state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
 
@@ -29,7 +29,7 @@ impl ApiKeys {
     pub(super) fn create(
         &mut self,
         index: LogIndex,
-        now: Moment,
+        now: Timestamp,
         create: &CreateApiKey,
     ) -> Outcome {
         if self.find(create.id).is_some() || self.is_taken(create.hash) {
@@ -66,7 +66,7 @@ impl ApiKeys {
         Outcome::Done(())
     }
 
-    pub(super) fn rotate(&mut self, now: Moment, rotate: &RotateApiKey) -> Outcome {
+    pub(super) fn rotate(&mut self, now: Timestamp, rotate: &RotateApiKey) -> Outcome {
         if self.find(rotate.id).is_none() {
             return Outcome::Refused(Refusal::UnknownApiKey(()));
         }
@@ -97,7 +97,7 @@ impl ApiKeys {
         }
     }
 
-    pub(super) fn note(&mut self, now: Moment, note: &NoteApiKeys) -> Outcome {
+    pub(super) fn note(&mut self, now: Timestamp, note: &NoteApiKeys) -> Outcome {
         let mut noted = 0;
         for (id, at) in &note.used {
             let used = (*at).min(now);
@@ -113,7 +113,7 @@ impl ApiKeys {
         Outcome::Count(noted)
     }
 
-    pub(super) fn trim(&mut self, now: Moment, max: u64) {
+    pub(super) fn trim(&mut self, now: Timestamp, max: u64) {
         let old = |it: &ApiKey| {
             it.expires_at
                 .filter(|at| now.ms_since(*at) > EXPIRED_API_KEY_LIFE_MS)

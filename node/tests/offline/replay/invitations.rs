@@ -1,7 +1,7 @@
 //! Invitations in the simple model: a single list that every query searches linearly.
 
 use curfew_model::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
-use curfew_model::domain::{Invitation, InvitationId, LogIndex, Moment};
+use curfew_model::domain::{Invitation, InvitationId, LogIndex, Timestamp};
 use curfew_state::EXPIRED_INVITATION_LIFE_MS;
 
 /// In the order of their creation.
@@ -12,7 +12,7 @@ impl Invitations {
     pub(super) fn create(
         &mut self,
         index: LogIndex,
-        now: Moment,
+        now: Timestamp,
         create: &CreateInvitation,
     ) -> Outcome {
         let CreateInvitation {
@@ -39,7 +39,7 @@ impl Invitations {
         Outcome::Done(())
     }
 
-    pub(super) fn join(&mut self, now: Moment, join: &UseInvitation) -> Outcome {
+    pub(super) fn join(&mut self, now: Timestamp, join: &UseInvitation) -> Outcome {
         let Some(known) = self.0.iter_mut().find(|it| it.id == join.id) else {
             return Outcome::Refused(Refusal::UnknownInvitation(()));
         };
@@ -63,7 +63,7 @@ impl Invitations {
         }
     }
 
-    pub(super) fn trim(&mut self, now: Moment, max: u64) {
+    pub(super) fn trim(&mut self, now: Timestamp, max: u64) {
         let mut left = max.min(SWEEP_ENTRY_MAX);
         self.0.retain(|it| {
             let goes = left > 0 && now.ms_since(it.expires_at) >= EXPIRED_INVITATION_LIFE_MS;

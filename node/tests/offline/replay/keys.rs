@@ -4,7 +4,7 @@ use curfew_model::command::{
     Outcome, Refusal, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
 };
 use curfew_model::domain::{
-    Alg, Keyring, Moment, PolicyInForce, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
+    Alg, Keyring, PolicyInForce, SigningKeyRecord, SigningKeyState, Timestamp, WrappedSigningKey,
 };
 use curfew_state::KEYS_ENDED_MAX;
 
@@ -14,7 +14,7 @@ pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(0),
+        created_at: Timestamp(0),
         signs_from: None,
         signed_until: None,
         unpublished_at: None,
@@ -44,13 +44,13 @@ pub(super) fn first_keyring() -> Keyring {
 #[derive(Clone, Debug, Default)]
 struct KeyHistory {
     kid: String,
-    made: Moment,
-    signs: Option<Moment>,
-    ceased: Option<Moment>,
+    made: Timestamp,
+    signs: Option<Timestamp>,
+    ceased: Option<Timestamp>,
     /// The longest life of its JWTs, seconds.
     life: u64,
     /// When the last of them has expired, and when it can no longer be exchanged.
-    expired: Option<(Moment, Moment)>,
+    expired: Option<(Timestamp, Timestamp)>,
     withdrawn: bool,
     /// The secret that wrapped the key last; `None` for the secret with which it was made.
     rewrapped: Option<[u8; 8]>,
@@ -75,7 +75,7 @@ impl KeyHistory {
     }
 
     /// What a retirement at `now` should find.
-    fn due(&self, now: Moment) -> u8 {
+    fn due(&self, now: Timestamp) -> u8 {
         let Some((expired, useless)) = self.expired.filter(|_| !self.withdrawn) else {
             return self.retirement;
         };
@@ -91,12 +91,12 @@ impl KeyHistory {
 #[derive(Default)]
 pub(super) struct ModelKeyring {
     generation: u64,
-    stories: Vec<KeyHistory>,
+    scenarios: Vec<KeyHistory>,
 }
 
 impl ModelKeyring {
-    pub(super) fn begin(&mut self, now: Moment, life: u64) {
-        let story = |kid: &str, signs| KeyHistory {
+    pub(super) fn begin(&mut self, now: Timestamp, life: u64) {
+        let scenario = |kid: &str, signs| KeyHistory {
             kid: kid.to_owned(),
             made: now,
             signs,
@@ -104,12 +104,12 @@ impl ModelKeyring {
         };
         *self = Self {
             generation: 1,
-            stories: vec![
+            scenarios: vec![
                 KeyHistory {
                     life,
-                    ..story("k0", Some(now))
+                    ..scenario("k0", Some(now))
                 },
-                story("k1", None),
+                scenario("k1", None),
             ],
         };
     }
@@ -122,7 +122,7 @@ impl ModelKeyring {
 
     /// The longest life of a JWT whose key is published.
     pub(super) fn longest_life(&self) -> u64 {
-        self.stories
+        self.scenarios
             .iter()
             .filter(|it| !it.ended() && it.retirement == 0)
             .map(|it| it.life)
@@ -133,13 +133,13 @@ impl ModelKeyring {
     pub(super) fn rotate(
         &mut self,
         in_force: &PolicyInForce,
-        now: Moment,
+        now: Timestamp,
         rotate: &RotateSigningKey,
     ) -> Outcome {
         if rotate.generation != self.generation {
             return Outcome::Refused(Refusal::KeyringChanged(self.generation));
         }
-        if self.stories.iter().any(|it| it.kid == rotate.next.kid) {
+        if self.scenarios.iter().any(|it| it.kid == rotate.next.kid) {
             return Outcome::Refused(Refusal::Taken(()));
         }
         let from = self
@@ -164,11 +164,11 @@ impl ModelKeyring {
     pub(super) fn withdraw(
         &mut self,
         in_force: &PolicyInForce,
-        now: Moment,
+        now: Timestamp,
         withdraw: &WithdrawSigningKey,
     ) -> Outcome {
         let Some(was) = self
-            .stories
+            .scenarios
             .iter()
             .find(|it| it.kid == withdraw.kid)
             .map(KeyHistory::name)
@@ -182,10 +182,10 @@ impl ModelKeyring {
             return Outcome::Refused(Refusal::KeyringChanged(self.generation));
         }
         let replaced = was != "verifying";
-        if replaced && self.stories.iter().any(|it| it.kid == withdraw.next.kid) {
+        if replaced && self.scenarios.iter().any(|it| it.kid == withdraw.next.kid) {
             return Outcome::Refused(Refusal::Taken(()));
         }
-        self.stories
+        self.scenarios
             .iter_mut()
             .find(|it| it.kid == withdraw.kid)
             .expect("it was found")
@@ -196,14 +196,14 @@ impl ModelKeyring {
         self.changed(now, replaced.then_some(&*withdraw.next.kid))
     }
 
-    pub(super) fn retire(&mut self, now: Moment, generation: u64) -> Outcome {
+    pub(super) fn retire(&mut self, now: Timestamp, generation: u64) -> Outcome {
         if generation != self.generation {
             return Outcome::Refused(Refusal::KeyringChanged(self.generation));
         }
-        if self.stories.iter().all(|it| it.due(now) == it.retirement) {
+        if self.scenarios.iter().all(|it| it.due(now) == it.retirement) {
             return Outcome::Count(0);
         }
-        self.stories
+        self.scenarios
             .iter_mut()
             .for_each(|it| it.retirement = it.due(now));
         self.changed(now, None)
@@ -216,12 +216,12 @@ impl ModelKeyring {
         if rewrap
             .wrapped
             .iter()
-            .any(|(kid, _)| self.stories.iter().all(|it| it.kid != *kid))
+            .any(|(kid, _)| self.scenarios.iter().all(|it| it.kid != *kid))
         {
             return Outcome::Refused(Refusal::UnknownSigningKey(()));
         }
         for (kid, wrapped) in &rewrap.wrapped {
-            self.stories
+            self.scenarios
                 .iter_mut()
                 .filter(|it| it.kid == *kid)
                 .for_each(|it| it.rewrapped = Some(wrapped.secret_id));
@@ -230,31 +230,31 @@ impl ModelKeyring {
         Outcome::Done(())
     }
 
-    fn promote(&mut self, now: Moment, in_force: &PolicyInForce) {
+    fn promote(&mut self, now: Timestamp, in_force: &PolicyInForce) {
         let next = self.named("next").expect("there always is a next key");
         (next.signs, next.life) = (Some(now), in_force.policy.jwt_ttl_seconds);
     }
 
-    fn changed(&mut self, now: Moment, made: Option<&str>) -> Outcome {
+    fn changed(&mut self, now: Timestamp, made: Option<&str>) -> Outcome {
         self.generation += 1;
-        self.stories.extend(made.map(|kid| KeyHistory {
+        self.scenarios.extend(made.map(|kid| KeyHistory {
             kid: kid.to_owned(),
             made: now,
             ..KeyHistory::default()
         }));
-        while self.stories.iter().filter(|it| it.ended()).count() > KEYS_ENDED_MAX {
+        while self.scenarios.iter().filter(|it| it.ended()).count() > KEYS_ENDED_MAX {
             let oldest = self
-                .stories
+                .scenarios
                 .iter()
                 .position(KeyHistory::ended)
                 .expect("there are too many");
-            self.stories.remove(oldest);
+            self.scenarios.remove(oldest);
         }
         Outcome::Done(())
     }
 
     fn named(&mut self, name: &str) -> Option<&mut KeyHistory> {
-        self.stories.iter_mut().find(|it| it.name() == name)
+        self.scenarios.iter_mut().find(|it| it.name() == name)
     }
 
     /// Checks that the keyring has the state that follows from each key's history.
@@ -266,19 +266,19 @@ impl ModelKeyring {
             .map(|key| (&*key.kid, key.state.name(), key.created_at, key.signs_from))
             .collect();
         let ours: Vec<_> = self
-            .stories
+            .scenarios
             .iter()
             .map(|it| (&*it.kid, it.name(), it.made, it.signs))
             .collect();
         assert_eq!(theirs, ours);
-        for (key, story) in keyring.keys.iter().zip(&self.stories) {
-            assert_eq!(key.wrapped.secret_id, story.rewrapped.unwrap_or([5; 8]));
-            assert_eq!(keyring.verifies(&key.kid), !story.ended());
-            let published = !story.ended() && story.retirement == 0;
+        for (key, scenario) in keyring.keys.iter().zip(&self.scenarios) {
+            assert_eq!(key.wrapped.secret_id, scenario.rewrapped.unwrap_or([5; 8]));
+            assert_eq!(keyring.verifies(&key.kid), !scenario.ended());
+            let published = !scenario.ended() && scenario.retirement == 0;
             assert_eq!(
                 keyring.published().any(|it| it.kid == key.kid),
                 published,
-                "{story:?}"
+                "{scenario:?}"
             );
         }
     }

@@ -10,9 +10,9 @@ use curfew_model::command::{
     SetPolicy, Start, StartActor, Touch, UseInvitation, UserSelector, WithdrawSigningKey,
 };
 use curfew_model::domain::{
-    ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Moment,
-    Policy, SealedSecret, SecretHash, Session, SessionId, SessionLimit, SessionStatus,
-    SigningKeyState, StoreUuid, TokenHash, WrappedSigningKey,
+    ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Policy,
+    SealedSecret, SecretHash, Session, SessionId, SessionLimit, SessionStatus, SigningKeyState,
+    StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
 };
 use curfew_state::State;
 use proptest::collection::vec;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub(super) struct ReplayEntry {
     pub(super) index: LogIndex,
     /// The leader's timestamp, which may be earlier than that of an earlier entry.
-    pub(super) at: Moment,
+    pub(super) at: Timestamp,
     pub(super) request: Option<Request>,
 }
 
@@ -324,7 +324,7 @@ fn invitation_verbs() -> impl Strategy<Value = InvitationVerb> {
 struct Scribe {
     state: State,
     entries: Vec<ReplayEntry>,
-    due: Vec<(LogIndex, Moment)>,
+    due: Vec<(LogIndex, Timestamp)>,
     policy: Policy,
 }
 
@@ -332,7 +332,7 @@ impl Scribe {
     fn new(policy: Policy) -> Self {
         let entries = vec![ReplayEntry {
             index: 1,
-            at: Moment(0),
+            at: Timestamp(0),
             request: None,
         }];
         let mut scribe = Self {
@@ -342,12 +342,12 @@ impl Scribe {
             policy: policy.clone(),
         };
         scribe.state.skip(1);
-        scribe.append(Moment(1_000_000), Some(Command::Init(init(policy))));
+        scribe.append(Timestamp(1_000_000), Some(Command::Init(init(policy))));
         scribe
     }
 
     fn write(&mut self, stamp: i64, recipe: &Recipe) {
-        let at = Moment(self.state.last_at().0.saturating_add_signed(stamp));
+        let at = Timestamp(self.state.last_at().0.saturating_add_signed(stamp));
         if let Recipe::Again { pick } = recipe {
             let sent: Vec<&Request> = self
                 .entries
@@ -374,7 +374,7 @@ impl Scribe {
                     drawn_at,
                     command,
                     idempotency: Some(name(*scope, *body, index)),
-                    ticket: None,
+                    sequence_id: None,
                 }),
             );
         }
@@ -382,7 +382,7 @@ impl Scribe {
         self.append(at, command);
     }
 
-    fn append(&mut self, at: Moment, command: Option<Command>) {
+    fn append(&mut self, at: Timestamp, command: Option<Command>) {
         let id = CommandId(u128::from(self.state.last_applied()).to_be_bytes());
         let drawn_at = self.state.last_at().max(at);
         self.push(
@@ -392,12 +392,12 @@ impl Scribe {
                 drawn_at,
                 command,
                 idempotency: None,
-                ticket: None,
+                sequence_id: None,
             }),
         );
     }
 
-    fn push(&mut self, at: Moment, request: Option<Request>) {
+    fn push(&mut self, at: Timestamp, request: Option<Request>) {
         let entry = ReplayEntry {
             index: self.state.last_applied() + 1,
             at,
@@ -440,7 +440,7 @@ impl Scribe {
         (!starts.is_empty()).then(|| *pick.get(&starts))
     }
 
-    fn command(&mut self, now: Moment, recipe: &Recipe) -> Option<Command> {
+    fn command(&mut self, now: Timestamp, recipe: &Recipe) -> Option<Command> {
         let by = "root".to_owned();
         Some(match recipe {
             Recipe::Blank | Recipe::Again { .. } | Recipe::Keyed { .. } => return None,
@@ -473,7 +473,7 @@ impl Scribe {
                 ttl_ms: *ttl_ms,
             }),
             Recipe::Touch { picks, ago_ms } => {
-                let seen = Moment(now.0.saturating_add_signed(-ago_ms));
+                let seen = Timestamp(now.0.saturating_add_signed(-ago_ms));
                 let revs = picks
                     .iter()
                     .filter_map(|pick| self.started(pick))
@@ -533,7 +533,8 @@ impl Scribe {
                 })
             }
             Recipe::RevokeBefore { ago_ms } => {
-                let selector = Selector::IssuedBefore(Moment(now.0.saturating_add_signed(-ago_ms)));
+                let selector =
+                    Selector::IssuedBefore(Timestamp(now.0.saturating_add_signed(-ago_ms)));
                 Command::Revoke(Revoke {
                     selector,
                     reason: None,
@@ -675,7 +676,7 @@ impl Scribe {
             claims: None,
             add_factor: factor.then(|| Factor {
                 method: "otp".to_owned(),
-                at: Moment(7),
+                at: Timestamp(7),
             }),
             token: token.map(|byte| TokenHash([byte; 32])),
             at_once: factor,
@@ -701,7 +702,7 @@ fn invitation(verb: InvitationVerb, id: u8, uses: u64, life_ms: u64) -> Command 
     }
 }
 
-fn api_key(now: Moment, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Command {
+fn api_key(now: Timestamp, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Command {
     let (id, hash) = (ApiKeyId([id; 12]), SecretHash([hash; 32]));
     match verb {
         ApiKeyVerb::Create => Command::CreateApiKey(CreateApiKey {
@@ -720,7 +721,7 @@ fn api_key(now: Moment, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Command 
         }),
         ApiKeyVerb::Revoke => Command::RevokeApiKey(RevokeApiKey { id }),
         ApiKeyVerb::Note => Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(id, Moment(now.0.saturating_sub(ms)))],
+            used: vec![(id, Timestamp(now.0.saturating_sub(ms)))],
         }),
     }
 }

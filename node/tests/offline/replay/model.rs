@@ -9,8 +9,8 @@ use curfew_model::command::{
     Revoke, Selector, SetPolicy, Start, Touch,
 };
 use curfew_model::domain::{
-    Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Moment,
-    Policy, PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit,
+    Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Policy,
+    PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit, Timestamp,
 };
 use curfew_state::{
     ACCEPT_SECONDS_MAX, EVICTIONS_MAX, FACTORS_MAX, KEYED_LIFE_MIN_MS, TOMBSTONE_LIFE_MIN_MS,
@@ -31,14 +31,14 @@ pub(super) struct ModelSession {
 }
 
 impl ModelSession {
-    pub(super) fn status(&self, now: Moment) -> SessionStatus {
+    pub(super) fn status(&self, now: Timestamp) -> SessionStatus {
         match (&self.record.ended, &self.end) {
             (None, Some(ending)) => SessionStatus::Ended(ending.clone()),
             (Some(_), _) | (None, None) => self.record.status_by_record(now),
         }
     }
 
-    fn ending(&self, index: LogIndex, now: Moment) -> Option<Ending> {
+    fn ending(&self, index: LogIndex, now: Timestamp) -> Option<Ending> {
         match self.status(now) {
             SessionStatus::Active => None,
             SessionStatus::Ended(ending) => Some(ending),
@@ -50,7 +50,7 @@ impl ModelSession {
         }
     }
 
-    fn write_ending(&mut self, index: LogIndex, now: Moment) -> bool {
+    fn write_ending(&mut self, index: LogIndex, now: Timestamp) -> bool {
         let unwritten = self.record.ended.is_none();
         if unwritten {
             self.record.ended = self.ending(index, now);
@@ -63,7 +63,7 @@ impl ModelSession {
 #[derive(Default)]
 pub(super) struct Model {
     policy: Option<PolicyInForce>,
-    pub(super) now: Moment,
+    pub(super) now: Timestamp,
     pub(super) sessions: BTreeMap<LogIndex, ModelSession>,
     /// The results of commands. They are never forgotten.
     answers: BTreeMap<CommandId, ExpectedOutcome>,
@@ -81,7 +81,7 @@ pub(super) struct Model {
 struct RecordedWrite {
     command: CommandId,
     body: [u8; 32],
-    at: Moment,
+    at: Timestamp,
     first: Replayed,
     /// The outcome of the first write, if the model has one. Of a session only its `rev` is used.
     outcome: Option<Outcome>,
@@ -97,7 +97,7 @@ impl Model {
     pub(super) fn apply(
         &mut self,
         index: LogIndex,
-        at: Moment,
+        at: Timestamp,
         request: &Request,
     ) -> Option<Outcome> {
         self.now = self.now.max(at.plus_ms(0));
@@ -431,7 +431,7 @@ impl Model {
         let own = actor
             .as_ref()
             .map(|actor| &self.sessions[&actor.rev].record);
-        let (own_expiry, own_idle_ms) = own.map_or((Moment(u64::MAX), None), |own| {
+        let (own_expiry, own_idle_ms) = own.map_or((Timestamp(u64::MAX), None), |own| {
             (own.expires_at, own.idle_timeout_ms)
         });
         let record = Session {
@@ -663,7 +663,7 @@ impl Model {
         }
         let longest_jwt_ms = 1000 * self.keys.longest_life().max(policy.jwt_ttl_seconds);
         let actor = self.sessions[&rev].record.actor.as_ref();
-        let own_expiry = actor.map_or(Moment(u64::MAX), |actor| {
+        let own_expiry = actor.map_or(Timestamp(u64::MAX), |actor| {
             self.sessions[&actor.rev].record.expires_at
         });
         let record = &mut self.sessions.get_mut(&rev).expect("it is active").record;

@@ -225,7 +225,7 @@ impl Script {
         self.written_us = self.clock.boot_us();
     }
 
-    fn with_pulse(&self, more: &Value) -> String {
+    fn with_freshness(&self, more: &Value) -> String {
         let now = jiff::Timestamp::from_millisecond(i64::try_from(self.clock.wall_ms()).unwrap())
             .unwrap()
             .to_string();
@@ -274,16 +274,16 @@ fn serve(socket: TcpStream, script: &Mutex<Script>) {
             ("/.well-known/jwks.json", _) => (200, script_now.jwks.clone()),
             ("/v1/sessions/authenticate", _) => script_now.authenticates.clone(),
             ("/v1/revocations/ack", _) => {
-                let told: Value = serde_json::from_str(&body).unwrap();
+                let received: Value = serde_json::from_str(&body).unwrap();
                 (
                     script_now.acks_with,
-                    script_now.with_pulse(&json!({"nonce": told["nonce"]})),
+                    script_now.with_freshness(&json!({"nonce": received["nonce"]})),
                 )
             }
             (_, MockHealth::Status(status)) => (status, "{}".to_owned()),
             ("/v1/revocations", _) => {
                 let position = format!("7f3ac210.{}", script_now.index);
-                (200, script_now.with_pulse(&json!({"revocations": script_now.listed, "position": position, "nonce": nonce, "next_cursor": null})))
+                (200, script_now.with_freshness(&json!({"revocations": script_now.listed, "position": position, "nonce": nonce, "next_cursor": null})))
             }
             ("/v1/revocations/stream", _) => {
                 let left = script_now.left.clone();
@@ -322,7 +322,7 @@ fn open_stream(mut socket: &TcpStream, nonce: &str, script: &mut Script) {
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n\
          id: 7f3ac210.{}\nevent: hello\ndata: {}\n\n",
         script.index,
-        script.with_pulse(&more)
+        script.with_freshness(&more)
     );
     if socket.write_all(response.as_bytes()).is_ok() {
         script.streams.push(socket.try_clone().unwrap());
@@ -340,7 +340,7 @@ fn beat(script: &Script) -> String {
     format!(
         "id: 7f3ac210.{}\nevent: heartbeat\ndata: {}\n\n",
         script.index,
-        script.with_pulse(&json!({}))
+        script.with_freshness(&json!({}))
     )
 }
 

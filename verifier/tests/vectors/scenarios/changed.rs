@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{Jwt, session_id};
 use crate::node::{A, KEEP_MS, revocation};
-use crate::story::Verdict::{Accepted, SessionChanged, SessionRevoked, TokenExpired};
-use crate::story::{Act, Teller};
+use crate::scenario::Verdict::{Accepted, SessionChanged, SessionRevoked, TokenExpired};
+use crate::scenario::{Act, Teller};
 use serde_json::json;
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[

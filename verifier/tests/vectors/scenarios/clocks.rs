@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::Jwt;
 use crate::node::{A, B, ScriptedNode};
-use crate::story::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
-use crate::story::{Act, Teller};
+use crate::scenario::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
+use crate::scenario::{Act, Teller};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
@@ -45,7 +45,7 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
         "clock-told-time",
         "Told time goes on with the boot clock, and no older message sets it back.",
-        told,
+        received,
     ),
     (
         "clock-told-drift",
@@ -181,7 +181,7 @@ fn fast(t: &mut Teller) {
     t.at(2_998).verify("long", VerifierStale);
 }
 
-fn told(t: &mut Teller) {
+fn received(t: &mut Teller) {
     t.wall_off_ms = -600_000;
     t.jwts(&[("short", Jwt::valid("ada", 1, 10).lives(-10, 20))]);
     t.begun(&A);

@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{Jwt, Key, session_id};
 use crate::node::{A, KEEP_MS, revocation};
-use crate::story::Verdict::{Accepted, SessionRevoked, TokenExpired, TokenInvalid};
-use crate::story::{Act, Teller};
+use crate::scenario::Verdict::{Accepted, SessionRevoked, TokenExpired, TokenInvalid};
+use crate::scenario::{Act, Teller};
 use serde_json::{Value, json};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
@@ -65,7 +65,7 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     ),
 ];
 
-fn told(t: &mut Teller, index: u64, scopes: &[Value]) {
+fn received(t: &mut Teller, index: u64, scopes: &[Value]) {
     let revocations: Vec<String> = scopes
         .iter()
         .map(|scope| revocation(index, t.ms(), KEEP_MS, scope))
@@ -77,7 +77,7 @@ fn told(t: &mut Teller, index: u64, scopes: &[Value]) {
 fn session(t: &mut Teller) {
     t.begun(&A).verify("bob", Accepted);
     t.at(200);
-    told(
+    received(
         t,
         101,
         &[json!({"scope": "session", "session_id": session_id(2), "user_id": "bob"})],
@@ -89,7 +89,7 @@ fn session(t: &mut Teller) {
 
 fn user(t: &mut Teller) {
     t.begun(&A).at(200);
-    told(
+    received(
         t,
         101,
         &[json!({"scope": "user", "user_id": "bob", "rev_below": 30})],
@@ -98,14 +98,14 @@ fn user(t: &mut Teller) {
         .verify("bob2", Accepted)
         .verify("ada", Accepted);
     t.at(300);
-    told(
+    received(
         t,
         102,
         &[json!({"scope": "user", "user_id": "bob", "rev_below": 31})],
     );
     // A lower cutoff that comes later changes nothing.
     t.at(400);
-    told(
+    received(
         t,
         103,
         &[json!({"scope": "user", "user_id": "bob", "rev_below": 5})],
@@ -117,7 +117,7 @@ fn user(t: &mut Teller) {
 
 fn except(t: &mut Teller) {
     t.begun(&A).at(200);
-    told(
+    received(
         t,
         101,
         &[
@@ -127,7 +127,7 @@ fn except(t: &mut Teller) {
     t.verify("bob", SessionRevoked).verify("bob2", Accepted);
     // Another entry without the exception ends that session too, though its cutoff is lower.
     t.at(300);
-    told(
+    received(
         t,
         102,
         &[json!({"scope": "user", "user_id": "bob", "rev_below": 31})],
@@ -135,7 +135,7 @@ fn except(t: &mut Teller) {
     t.verify("bob", SessionRevoked)
         .verify("bob2", SessionRevoked);
     t.at(400);
-    told(
+    received(
         t,
         103,
         &[
@@ -147,13 +147,13 @@ fn except(t: &mut Teller) {
 
 fn all(t: &mut Teller) {
     t.begun(&A).at(200);
-    told(t, 101, &[json!({"scope": "all", "rev_below": 30})]);
+    received(t, 101, &[json!({"scope": "all", "rev_below": 30})]);
     t.verify("ada", SessionRevoked)
         .verify("bob", SessionRevoked)
         .verify("bob2", Accepted)
         .verify("cyd", Accepted);
     t.at(300);
-    told(t, 102, &[json!({"scope": "all", "rev_below": 3})]);
+    received(t, 102, &[json!({"scope": "all", "rev_below": 3})]);
     t.verify("ada", SessionRevoked).verify("cyd", Accepted);
 }
 
@@ -164,7 +164,7 @@ fn key(t: &mut Teller) {
     t.verify("ada", Accepted)
         .verify("by-second", Accepted)
         .at(200);
-    told(t, 101, &[json!({"scope": "key", "kid": "k1"})]);
+    received(t, 101, &[json!({"scope": "key", "kid": "k1"})]);
     t.verify("ada", TokenInvalid)
         .verify("bob", TokenInvalid)
         .verify("by-second", Accepted);
@@ -176,7 +176,7 @@ fn key_expired(t: &mut Teller) {
         ("unseen", Jwt::valid("ada", 1, 10).lives(-10, 6)),
     ]);
     t.begun(&A).verify("seen", Accepted).at(200);
-    told(t, 101, &[json!({"scope": "key", "kid": "k1"})]);
+    received(t, 101, &[json!({"scope": "key", "kid": "k1"})]);
     t.at(20_000)
         .stream(&A.to(101).beat(20_000))
         .verify("seen", TokenInvalid)
@@ -200,9 +200,9 @@ fn counted(t: &mut Teller) {
     t.begun(&A).at(200);
     let session = json!({"scope": "session", "session_id": session_id(2), "user_id": "bob"});
     let user = |rev_below: u64| json!({"scope": "user", "user_id": "bob", "rev_below": rev_below});
-    told(t, 101, &[session.clone(), user(25)]);
+    received(t, 101, &[session.clone(), user(25)]);
     t.step(Act::Remembered(2)).at(300);
-    told(
+    received(
         t,
         102,
         &[
@@ -213,7 +213,7 @@ fn counted(t: &mut Teller) {
         ],
     );
     t.step(Act::Remembered(4)).at(400);
-    told(
+    received(
         t,
         103,
         &[
@@ -232,7 +232,7 @@ fn counted(t: &mut Teller) {
 fn several(t: &mut Teller) {
     t.begun(&A).at(200);
     let ada = json!({"scope": "session", "session_id": session_id(1), "user_id": "ada", "a_new_member": [1]});
-    told(
+    received(
         t,
         101,
         &[
@@ -249,7 +249,7 @@ fn several(t: &mut Teller) {
 fn expired(t: &mut Teller) {
     t.jwts(&[("old", Jwt::valid("bob", 2, 20).lives(-310, -10))]);
     t.begun(&A).at(200);
-    told(
+    received(
         t,
         101,
         &[json!({"scope": "session", "session_id": session_id(2), "user_id": "bob"})],

@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::session_id;
 use crate::node::{A, B, KEEP_MS, ScriptedNode, revocation};
-use crate::story::Verdict::{Accepted, SessionRevoked, VerifierStale};
-use crate::story::{Act, BOOT_US, Teller};
+use crate::scenario::Verdict::{Accepted, SessionRevoked, VerifierStale};
+use crate::scenario::{Act, BOOT_US, Teller};
 use serde_json::json;
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[

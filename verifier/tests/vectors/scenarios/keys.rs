@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{Jwt, Key, encode};
 use crate::node::A;
-use crate::story::Teller;
-use crate::story::Verdict::{Accepted, TokenInvalid, VerifierStale};
+use crate::scenario::Teller;
+use crate::scenario::Verdict::{Accepted, TokenInvalid, VerifierStale};
 use serde_json::{Value, json};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
@@ -49,7 +49,7 @@ fn unknown(t: &mut Teller) {
         .verify("stranger", TokenInvalid)
         .verify("ada", Accepted);
     let nonce = t.at(20_000).ask();
-    t.step(crate::story::Act::Ack(A.ack(20_000, Some(&nonce))))
+    t.step(crate::scenario::Act::Ack(A.ack(20_000, Some(&nonce))))
         .stream(&A.beat(20_000))
         .verify("stranger", TokenInvalid);
     // The next fetch is due 30 s after the unknown key that caused the last one.
@@ -126,7 +126,7 @@ fn algorithms(t: &mut Teller) {
     }
     let keys = t.forge.jwks_of(&Key::ALL);
     t.jwks("all", keys).listed(&A, &[]).follow(&A);
-    let names: Vec<String> = t.story.jwts.keys().cloned().collect();
+    let names: Vec<String> = t.scenario.jwts.keys().cloned().collect();
     for name in names {
         t.verify(
             &name,

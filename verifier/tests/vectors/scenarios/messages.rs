@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{Jwt, session_id};
 use crate::node::{A, CLUSTER, KEEP_MS, ScriptedNode, moment};
-use crate::story::Verdict::{Accepted, SessionRevoked, VerifierStale};
-use crate::story::{Act, Teller};
+use crate::scenario::Verdict::{Accepted, SessionRevoked, VerifierStale};
+use crate::scenario::{Act, Teller};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
@@ -96,7 +96,7 @@ fn unreadable(t: &mut Teller, text: &str) {
 
 /// A revocation with these members ends a session that no step has used yet.
 fn readable(t: &mut Teller, members: &[(&str, &str)]) {
-    let session = u8::try_from(t.story.jwts.len() + 1).expect("few sessions");
+    let session = u8::try_from(t.scenario.jwts.len() + 1).expect("few sessions");
     let name = format!("session-{session}");
     t.jwts(&[(&name, Jwt::valid("bob", session, 20))])
         .verify(&name, Accepted)

@@ -11,13 +11,13 @@ mod text;
 mod tokens;
 
 use super::forge::Forge;
-use super::story::{Story, Teller};
+use super::scenario::{Scenario, Teller};
 
 /// A function that builds a scenario.
 type Tell = fn(&mut Teller);
 
 /// Builds every scenario with these keys.
-pub(crate) fn all(forge: &Forge) -> Vec<Story> {
+pub(crate) fn all(forge: &Forge) -> Vec<Scenario> {
     let rooms = [
         start::STORIES,
         fresh::STORIES,
@@ -29,10 +29,10 @@ pub(crate) fn all(forge: &Forge) -> Vec<Story> {
         keys::STORIES,
         tokens::STORIES,
     ];
-    let told = rooms.into_iter().flatten().map(|(name, says, tell)| {
+    let received = rooms.into_iter().flatten().map(|(name, says, tell)| {
         let mut teller = Teller::new(forge, name, says);
         tell(&mut teller);
-        teller.story
+        teller.scenario
     });
-    told.collect()
+    received.collect()
 }

@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{Jwt, Key, session_id};
 use crate::node::{A, B, KEEP_MS, ScriptedNode, other, resync, revocation};
-use crate::story::Verdict::{Accepted, SessionRevoked, VerifierStale};
-use crate::story::{Act, Teller};
+use crate::scenario::Verdict::{Accepted, SessionRevoked, VerifierStale};
+use crate::scenario::{Act, Teller};
 use serde_json::json;
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[

@@ -3,8 +3,8 @@
 use super::Tell;
 use crate::forge::{AUDIENCE, Jwt, Key, NOW, encode, message};
 use crate::node::A;
-use crate::story::Teller;
-use crate::story::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
+use crate::scenario::Teller;
+use crate::scenario::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
@@ -53,7 +53,7 @@ fn ada() -> Jwt {
 fn all_refused(t: &mut Teller) {
     t.begun(&A).verify("ada", Accepted);
     let names: Vec<String> = t
-        .story
+        .scenario
         .jwts
         .keys()
         .filter(|name| !["ada", "bob", "bob2", "cyd"].contains(&name.as_str()))

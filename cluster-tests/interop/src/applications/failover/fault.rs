@@ -8,7 +8,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// How long a node hangs before it is killed, so that each browser has a command under way.
-const LAST_MOMENT: Duration = Duration::from_millis(200);
+const LAST_TIMESTAMP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
@@ -31,7 +31,7 @@ impl Fault {
             Self::Restart => assert!(cluster.terminate(node).success()),
             Self::Kill | Self::Gone => {
                 cluster.pause(node);
-                clock::park(LAST_MOMENT);
+                clock::park(LAST_TIMESTAMP);
                 cluster.kill(node);
             }
             Self::Pause => cluster.pause(node),

@@ -85,7 +85,7 @@ async fn only_verifiers_without_the_entry_are_awaited() {
     let mut node = FeedNode::settled();
     let revoked = node.revoked();
     // An entry without revocations.
-    let entry = node.told(start(session_of(77)));
+    let entry = node.reported(start(session_of(77)));
     let (_plain, _resumed) = (
         node.follow(Some(0)),
         node.verify(Some(revoked), StaleMode::FailClosed),
@@ -101,7 +101,7 @@ async fn only_verifiers_without_the_entry_are_awaited() {
 #[tokio::test]
 async fn verifier_that_joins_late_is_asked_too() {
     let mut node = FeedNode::settled();
-    let before = node.hub.told();
+    let before = node.hub.reported();
     let revoked = node.revoked();
     let mut first = node.verify(Some(before), StaleMode::FailClosed);
     let confirm = node
@@ -152,7 +152,7 @@ async fn resynced_stream_gets_the_confirm_frame() {
     let heard = reader.now();
     assert_eq!(events(&heard), ["keys", "resync", "keys", "confirm"]);
     assert!(heard.last().unwrap().data["index"].as_u64().unwrap() >= revoked);
-    node.ack(&reader, node.hub.told());
+    node.ack(&reader, node.hub.reported());
     assert!(confirm.await.complete);
 }
 
@@ -202,7 +202,7 @@ fn first_bound_counts_after_it_is_lowered() {
         ..Policy::default()
     };
     let mut node = FeedNode::with_policy(SETTINGS, wide);
-    node.told(Command::SetPolicy(curfew_model::command::SetPolicy {
+    node.reported(Command::SetPolicy(curfew_model::command::SetPolicy {
         expected_version: 1,
         policy: Policy::default(),
         next: None,
@@ -244,8 +244,8 @@ async fn earlier_larger_bound_still_counts() {
             next: None,
         })
     };
-    node.told(set(wide, 1));
-    node.told(set(Policy::default(), 2));
+    node.reported(set(wide, 1));
+    node.reported(set(Policy::default(), 2));
     assert_eq!(node.hub.lease_bound_ms(node.clock.boot()), 10_000);
     // Cluster time can change; a lease lasts by the boot clock.
     node.at = node.at.plus_ms(3_600_000);
@@ -266,14 +266,14 @@ fn bound_from_before_restart_ends_by_cluster_time() {
             next: None,
         })
     };
-    node.told(set(
+    node.reported(set(
         Policy {
             max_staleness_ms: 10_000,
             ..Policy::default()
         },
         1,
     ));
-    node.told(set(Policy::default(), 2));
+    node.reported(set(Policy::default(), 2));
     let restarted = Hub::new(node.view.clone(), node.clock.clone(), SETTINGS);
     node.hands.advance_ms(10_010);
     let bound_ms = |hub: &Hub| hub.lease_bound_ms(node.clock.boot());

@@ -17,7 +17,7 @@ fn key_change_reaches_every_stream() {
     let mut node = FeedNode::formed();
     let mut readers = [
         node.follow(None),
-        node.follow(Some(node.hub.told())),
+        node.follow(Some(node.hub.reported())),
         node.follow(None),
     ];
     readers.iter_mut().for_each(|reader| drop(reader.now()));
@@ -31,7 +31,7 @@ fn key_change_reaches_every_stream() {
 fn resumed_stream_hears_of_missed_key_change() {
     let mut node = FeedNode::formed();
     node.revoked();
-    let before = node.hub.told();
+    let before = node.hub.reported();
     let revoked = node.revoked();
     let changed = node.keys_changed();
     let heard = node.follow(Some(before)).now();
@@ -55,10 +55,10 @@ fn resumed_stream_hears_of_missed_key_change() {
 fn keys_event_follows_a_missed_snapshot() {
     let mut ahead = FeedNode::formed();
     let behind = FeedNode::formed();
-    let before = behind.hub.told();
+    let before = behind.hub.reported();
     let revoked = ahead.revoked();
     *behind.state.write() = ahead.view.read().clone();
-    behind.hub.installed(ahead.hub.told());
+    behind.hub.installed(ahead.hub.reported());
     let heard = behind.follow(Some(before)).now();
     assert_eq!(
         (events(&heard), revocations(&heard)),
@@ -69,7 +69,7 @@ fn keys_event_follows_a_missed_snapshot() {
 #[test]
 fn keys_event_follows_a_restart() {
     let mut node = FeedNode::formed();
-    let before = node.hub.told();
+    let before = node.hub.reported();
     let revoked = node.revoked();
     let restarted = Hub::new(node.view.clone(), node.clock.clone(), SETTINGS);
     let heard = FrameReader::new(

@@ -4,7 +4,7 @@
 use super::handle::Cluster;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
 use crate::raft::peers::local::Advertised;
-use crate::raft::peers::wire::{BackupStatus, Provision};
+use crate::raft::peers::wire::{BackupStatus, ProductionReadiness};
 use bytes::Bytes;
 use curfew_model::domain::{NodeId, StoreUuid};
 use curfew_platform::clock::wait::{self, Deadline};
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Reads or updates what this node has for production. Other members can ask for that.
-    pub fn with_provision<T>(&self, visit: impl FnOnce(&mut Provision) -> T) -> T {
+    pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
         let provision = &self.0.status.provision;
         visit(&mut provision.lock().unwrap_or_else(PoisonError::into_inner))
     }

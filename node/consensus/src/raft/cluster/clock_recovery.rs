@@ -3,7 +3,7 @@
 use super::handle::Cluster;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, CallRefusal, PeerRequest, REFUSED_CLOCK};
-use curfew_model::domain::{Moment, Stamp};
+use curfew_model::domain::{Stamp, Timestamp};
 use curfew_platform::clock::{SET_BACK_COMMAND, STEP_MS};
 
 /// How long the leader may take to accept or refuse a wall clock, milliseconds.
@@ -56,7 +56,7 @@ impl Cluster {
             .await
             .map_err(|error| RecoveryBlocked::Passing(error.to_string()))?;
         let last_at = local.view.read().last_at();
-        if Moment(local.clock.wall_ms()).ms_since(last_at) > STEP_MS {
+        if Timestamp(local.clock.wall_ms()).ms_since(last_at) > STEP_MS {
             return Err(RecoveryBlocked::Passing(
                 "the cluster has not adopted this time yet".to_owned(),
             ));
@@ -115,8 +115,8 @@ impl Cluster {
 /// does not know the time takes it from that member.
 pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
     if local.time.outage().is_some() {
-        let at = Moment(wall_ms);
-        let recoveries = local.time.told().recoveries;
+        let at = Timestamp(wall_ms);
+        let recoveries = local.time.reported().recoveries;
         local.time.resume_from(Stamp { recoveries, at });
         tracing::warn!(
             by = "operator",
@@ -129,8 +129,8 @@ pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
     if own_ms.abs_diff(wall_ms) > STEP_MS {
         let detail = format!(
             "its clock shows {}, but the clock of this machine {}: first correct the one that is wrong",
-            Moment(own_ms),
-            Moment(wall_ms)
+            Timestamp(own_ms),
+            Timestamp(wall_ms)
         );
         return Answered::Refused(CallRefusal {
             code: REFUSED_CLOCK,

@@ -21,12 +21,12 @@ use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::RedisEndpoint;
 use arc_swap::ArcSwapOption;
 use curfew_model::command::Init;
-use curfew_model::domain::{ClusterId, Moment};
+use curfew_model::domain::{ClusterId, Timestamp};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 
 /// Makes the first command of a cluster.
-pub type MakeInit = Arc<dyn Fn(ClusterId, Moment) -> Result<Init, String> + Send + Sync>;
+pub type MakeInit = Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, String> + Send + Sync>;
 
 /// All parts, for the functions that need several of them.
 pub(crate) struct ClusterCore {

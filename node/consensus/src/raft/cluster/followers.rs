@@ -4,10 +4,10 @@
 //! responses. If a member does not report its verifiers during a confirmation, its last known
 //! counts are used.
 
-use crate::feed::{AckError, Hub, Pulse, lease_ms, node_of_subscriber};
+use crate::feed::{AckError, FreshnessFields, Hub, lease_ms, node_of_subscriber};
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::wire::{
-    Ack, AckPulse, Answered, CallRefusal, Followers, PeerRequest, REFUSED_NO_STREAM,
+    Ack, AckFreshness, Answered, CallRefusal, Followers, PeerRequest, REFUSED_NO_STREAM,
     REFUSED_NOT_TOLD,
 };
 use curfew_model::as_text::AsText;
@@ -132,14 +132,18 @@ impl Acks {
         key_name: &str,
         index: LogIndex,
         held_ms: u64,
-    ) -> Result<Pulse, AckError> {
+    ) -> Result<FreshnessFields, AckError> {
         self.hub
             .ack(subscriber, key_name, index, held_ms)
-            .map(|()| self.hub.pulse())
+            .map(|()| self.hub.freshness_fields())
     }
 
     /// Forwards an acknowledgement to the node that serves the stream.
-    pub(crate) async fn forward(&self, node: NodeId, ack: Ack) -> Result<Pulse, AckError> {
+    pub(crate) async fn forward(
+        &self,
+        node: NodeId,
+        ack: Ack,
+    ) -> Result<FreshnessFields, AckError> {
         let index = ack.index;
         let asked = self
             .calls
@@ -156,9 +160,11 @@ impl Acks {
             .hub
             .ack(&ack.subscriber, &ack.key_name, ack.index, ack.held_ms)
         {
-            Ok(()) => Answered::Acked(encode_pulse(self.hub.pulse())),
+            Ok(()) => Answered::Acked(encode_freshness(self.hub.freshness_fields())),
             Err(AckError::NotHere) => refused(REFUSED_NO_STREAM, String::new()),
-            Err(AckError::Ahead { told, .. }) => refused(REFUSED_NOT_TOLD, told.to_string()),
+            Err(AckError::Ahead { reported, .. }) => {
+                refused(REFUSED_NOT_TOLD, reported.to_string())
+            }
         }
     }
 }
@@ -167,8 +173,8 @@ fn refused(code: u8, detail: String) -> Answered {
     Answered::Refused(CallRefusal { code, detail })
 }
 
-fn encode_pulse(pulse: Pulse) -> AckPulse {
-    let Pulse {
+fn encode_freshness(freshness_fields: FreshnessFields) -> AckFreshness {
+    let FreshnessFields {
         index,
         fresh,
         staleness_ms,
@@ -176,8 +182,8 @@ fn encode_pulse(pulse: Pulse) -> AckPulse {
         boot,
         t_ms,
         now,
-    } = pulse;
-    AckPulse {
+    } = freshness_fields;
+    AckFreshness {
         index,
         fresh,
         staleness_ms,
@@ -188,9 +194,9 @@ fn encode_pulse(pulse: Pulse) -> AckPulse {
     }
 }
 
-fn decode_response(answered: Answered, acked: LogIndex) -> Result<Pulse, AckError> {
+fn decode_response(answered: Answered, acked: LogIndex) -> Result<FreshnessFields, AckError> {
     match answered {
-        Answered::Acked(AckPulse {
+        Answered::Acked(AckFreshness {
             index,
             fresh,
             staleness_ms,
@@ -198,7 +204,7 @@ fn decode_response(answered: Answered, acked: LogIndex) -> Result<Pulse, AckErro
             boot,
             t_ms,
             now,
-        }) => Ok(Pulse {
+        }) => Ok(FreshnessFields {
             index,
             fresh,
             staleness_ms,
@@ -212,7 +218,7 @@ fn decode_response(answered: Answered, acked: LogIndex) -> Result<Pulse, AckErro
             detail,
         }) => Err(AckError::Ahead {
             acked,
-            told: detail.parse().unwrap_or(0),
+            reported: detail.parse().unwrap_or(0),
         }),
         _ => Err(AckError::NotHere),
     }

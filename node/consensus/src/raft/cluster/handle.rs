@@ -9,14 +9,14 @@ use super::membership_error::MembershipError;
 use super::reads::{BarrierError, CatchUpError, Freshness};
 use super::rewrap::{Holders, Rewrap, RewrapError, holders_that_encrypt, rewrap};
 use super::status::{ClusterStatus, NodeStatus};
-use crate::feed::{AckError, Pulse};
+use crate::feed::{AckError, FreshnessFields};
 use crate::propose::{Done, ProposeError, WriteDeadline};
 use crate::raft::peers::join::Admitted;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_model::command::Command;
 use curfew_model::domain::{
-    ClusterId, CommandId, Idempotency, InvitationId, LogIndex, Moment, NodeId,
+    ClusterId, CommandId, Idempotency, InvitationId, LogIndex, NodeId, Timestamp,
 };
 use curfew_platform::clock::{Clock, ClockReading, ClockRejection, Outage};
 use curfew_state::View;
@@ -121,7 +121,7 @@ impl Cluster {
 
     /// Cluster time.
     #[must_use]
-    pub fn now(&self) -> Moment {
+    pub fn now(&self) -> Timestamp {
         self.0.local.time.now()
     }
 
@@ -500,7 +500,7 @@ impl Cluster {
         key_name: String,
         index: LogIndex,
         held_ms: u64,
-    ) -> Result<Pulse, AckError> {
+    ) -> Result<FreshnessFields, AckError> {
         // Use the Raft runtime only to forward: the switch costs more than the rest of the request,
         // and a thousand verifiers may acknowledge each revocation.
         let Some(node) = self.0.acks.other_node(&subscriber) else {

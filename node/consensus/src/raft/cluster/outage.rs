@@ -15,7 +15,10 @@ pub(crate) fn respond(local: &Local) -> Answered {
     local.time.note_outage();
     // A leader that has settled its time may not have written it into the log yet. Until then,
     // cluster time is the time from before the outage.
-    let stamp = local.time.is_common().then(|| local.time.told().to_bits());
+    let stamp = local
+        .time
+        .is_common()
+        .then(|| local.time.reported().to_bits());
     Answered::Clock(MemberClock {
         wall_ms: local.clock.wall_ms(),
         synchronised: local.clock.synchronised(),

@@ -9,7 +9,7 @@ use crate::raft::peers::wire::MemberFacts;
 use curfew_crypto::secret::{UnwrapError, hex};
 use curfew_model::command::RewrapSigningKeys;
 use curfew_model::domain::NodeId;
-use curfew_platform::dice;
+use curfew_platform::random;
 
 /// The ids of the cluster secrets that each member has announced; `None` for a member that was not
 /// heard yet.
@@ -167,7 +167,7 @@ pub(crate) async fn rewrap(
     let mut wrapped = Vec::new();
     for key in keyring.keys.iter().filter(|key| key.signs_or_will()) {
         let again = ring
-            .rewrap(&key.kid, &key.wrapped, dice::bytes())
+            .rewrap(&key.kid, &key.wrapped, random::bytes())
             .map_err(|source| RewrapError::Unwrap {
                 kid: key.kid.clone(),
                 source,

@@ -23,7 +23,7 @@ use crate::raft::peers::server::{self, PeerServer};
 use crate::raft::peers::tls::{NodeKey, Tls};
 use curfew_crypto::secret::SecretRing;
 use curfew_platform::clock::{Clock, ClusterClock};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::Opened;
 use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
@@ -192,7 +192,7 @@ async fn start_engine(
     let log = LogStorage::new(local.store.log.clone(), local.contradiction.clone());
     let starting = local.clone();
     let begun =
-        machine::spawn_blocking(move || starting.disks.begin(u64::from_le_bytes(dice::bytes())));
+        machine::spawn_blocking(move || starting.disks.begin(u64::from_le_bytes(random::bytes())));
     begun.await.map_err(|error| error.to_string())?;
     let raft = Raft::new(local.node_id(), config, network, log, machine)
         .await

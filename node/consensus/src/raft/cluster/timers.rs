@@ -10,7 +10,7 @@ use crate::raft::engine::types::{Engine, to_vote};
 use crate::raft::peers::distance::slack_ms;
 use crate::raft::peers::local::{ConsensusSettings, Local};
 use curfew_platform::clock::wait::sleep;
-use curfew_platform::dice;
+use curfew_platform::random;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::type_config::alias::InstantOf;
 use openraft::{Config, Instant as _, RaftState, ServerState};
@@ -99,7 +99,7 @@ impl ElectionTimer {
     fn new() -> Self {
         Self {
             since: Engine::now(),
-            chance: u64::from_le_bytes(dice::bytes()),
+            chance: u64::from_le_bytes(random::bytes()),
         }
     }
 

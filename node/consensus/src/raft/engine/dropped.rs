@@ -2,7 +2,7 @@
 
 use super::failed_entry::{FailedEntry, decode, try_apply};
 use super::types::{BATCH_BYTES_MAX, Proposal};
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_state::State;
 use curfew_store::{Log, LogEntry, Payload};
 use std::ops::Range;
@@ -99,7 +99,7 @@ impl DroppedEntry {
 
     /// The cluster time at which the leader wrote it.
     #[must_use]
-    pub fn time(&self, kept: &State) -> Option<Moment> {
+    pub fn time(&self, kept: &State) -> Option<Timestamp> {
         let (stamp, _) = self.proposal.as_ref()?.open()?;
         Some(kept.believed(stamp))
     }

@@ -2,9 +2,9 @@
 //! attempts takes effect (G7). The state machine records the outcome here, because the response to
 //! that attempt may be lost.
 
-use curfew_model::command::{Outcome, Refusal, Ticket};
+use curfew_model::command::{Outcome, Refusal, WriteSequenceId};
 use curfew_model::domain::LogIndex;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ struct Numbers {
 impl OpenWrites {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            proposer: u64::from_le_bytes(dice::bytes()),
+            proposer: u64::from_le_bytes(random::bytes()),
             numbers: Mutex::default(),
         })
     }
@@ -47,7 +47,7 @@ impl OpenWrites {
         numbers.next += 1;
         numbers.open.insert(number, SeenOutcome::Undecided);
         OpenWrite {
-            ticket: Ticket {
+            sequence_id: WriteSequenceId {
                 proposer: self.proposer,
                 number,
                 oldest_open,
@@ -57,11 +57,16 @@ impl OpenWrites {
     }
 
     /// Notes the outcome of an applied entry.
-    pub(crate) fn note_applied(&self, ticket: Ticket, index: LogIndex, outcome: &Outcome) {
-        if matches!(outcome, Outcome::Refused(Refusal::TicketClosed(()))) {
+    pub(crate) fn note_applied(
+        &self,
+        sequence_id: WriteSequenceId,
+        index: LogIndex,
+        outcome: &Outcome,
+    ) {
+        if matches!(outcome, Outcome::Refused(Refusal::SequenceIdClosed(()))) {
             metrics::counter!(names::RAFT_LATE_ATTEMPTS_TOTAL).increment(1);
-        } else if ticket.proposer == self.proposer
-            && let Some(seen) = self.numbers().open.get_mut(&ticket.number)
+        } else if sequence_id.proposer == self.proposer
+            && let Some(seen) = self.numbers().open.get_mut(&sequence_id.number)
         {
             debug_assert!(
                 !matches!(seen, SeenOutcome::Decided(_, first) if *first != Outcome::Refused(Refusal::WrongPhase(()))),
@@ -87,19 +92,19 @@ impl OpenWrites {
 
 /// A write whose caller waits. After it is dropped, later writes close its ticket.
 pub(crate) struct OpenWrite<'a> {
-    pub(crate) ticket: Ticket,
+    pub(crate) sequence_id: WriteSequenceId,
     all: &'a OpenWrites,
 }
 
 impl OpenWrite<'_> {
     pub(crate) fn seen(&self) -> SeenOutcome {
-        self.all.numbers().open[&self.ticket.number].clone()
+        self.all.numbers().open[&self.sequence_id.number].clone()
     }
 }
 
 impl Drop for OpenWrite<'_> {
     fn drop(&mut self) {
-        self.all.numbers().open.remove(&self.ticket.number);
+        self.all.numbers().open.remove(&self.sequence_id.number);
     }
 }
 
@@ -111,18 +116,21 @@ mod tests {
     fn g7_only_the_first_own_outcome_counts() {
         let (own, other) = (OpenWrites::new(), OpenWrites::new());
         let (write, skipped) = (own.open(), own.open());
-        own.note_applied(other.open().ticket, 4, &Outcome::Count(4));
+        own.note_applied(other.open().sequence_id, 4, &Outcome::Count(4));
         assert_eq!(write.seen(), SeenOutcome::Undecided);
-        own.note_applied(write.ticket, 5, &Outcome::Count(5));
+        own.note_applied(write.sequence_id, 5, &Outcome::Count(5));
         own.note_applied(
-            write.ticket,
+            write.sequence_id,
             6,
-            &Outcome::Refused(Refusal::TicketClosed(())),
+            &Outcome::Refused(Refusal::SequenceIdClosed(())),
         );
         own.note_snapshot();
         assert_eq!(write.seen(), SeenOutcome::Decided(5, Outcome::Count(5)));
         assert_eq!(skipped.seen(), SeenOutcome::Skipped);
         drop(write);
-        assert_eq!(own.open().ticket.oldest_open, skipped.ticket.number);
+        assert_eq!(
+            own.open().sequence_id.oldest_open,
+            skipped.sequence_id.number
+        );
     }
 }

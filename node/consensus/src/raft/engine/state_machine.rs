@@ -144,20 +144,20 @@ impl StateMachine {
             self.check_next(at.index)?;
             answers.push(match what {
                 Work::Request(stamp, request) => {
-                    let ticket = request.ticket;
+                    let sequence_id = request.sequence_id;
                     *applying = Some((at.index, CommandKind::new(&request.command)));
                     let Applied {
                         index,
                         outcome,
                         rows: changed,
-                        events: told,
+                        events: reported,
                     } = failed_entry::apply(&mut state, at.index, stamp, *request);
                     *applying = None;
-                    if let Some(ticket) = ticket {
-                        self.open_writes.note_applied(ticket, index, &outcome);
+                    if let Some(sequence_id) = sequence_id {
+                        self.open_writes.note_applied(sequence_id, index, &outcome);
                     }
                     rows.extend(changed);
-                    events.extend(told);
+                    events.extend(reported);
                     AppliedOutcome(index, outcome)
                 }
                 other => {

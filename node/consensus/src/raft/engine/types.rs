@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(Proposal(Bytes::from_static(b"1234567")).open(), None);
         let stamp = Stamp {
             recoveries: 2,
-            at: curfew_model::domain::Moment(5),
+            at: curfew_model::domain::Timestamp(5),
         };
         assert_eq!(Proposal::new(stamp, b"").open(), Some((stamp, &b""[..])));
     }

@@ -100,7 +100,7 @@ impl Disks {
         voters: &[NodeId],
         silent: &BTreeSet<NodeId>,
     ) -> Result<bool, String> {
-        let verdict = self.memory().judge(peer, me, voters, silent);
+        let verdict = self.memory().evaluate(peer, me, voters, silent);
         let copy = format!(
             "node {peer} has an older disk than the cluster remembers, as if it was put back from a copy"
         );
@@ -138,8 +138,8 @@ impl Disks {
     }
 
     /// Takes over what the leader knows.
-    pub(crate) fn learn(&self, told: BTreeMap<NodeId, KnownDisk>) {
-        self.memory().learn(told);
+    pub(crate) fn learn(&self, reported: BTreeMap<NodeId, KnownDisk>) {
+        self.memory().learn(reported);
     }
 
     /// Whether the disk says that this process was up to date with its cluster. Before that, the

@@ -17,7 +17,7 @@ use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
 use curfew_model::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
-use curfew_platform::dice;
+use curfew_platform::random;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 
@@ -282,7 +282,7 @@ async fn check_peer(
     if let Some(old) = theirs.cluster.filter(is_replaced) {
         return Err(format!("the cluster {old} {WAS_REPLACED}"));
     }
-    judge(me, theirs, needs, known(local, theirs.node_id))?;
+    evaluate(me, theirs, needs, known(local, theirs.node_id))?;
     local.admit_disk(theirs.node_id).await
 }
 
@@ -380,7 +380,7 @@ fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
         node_id: local.node_id(),
         store_uuid: local.store_uuid(),
         key: local.tls.key(),
-        nonce: dice::bytes(),
+        nonce: random::bytes(),
         secret_ids: local.secret.ids(),
         empty: local.is_empty(),
         configured,
@@ -508,7 +508,7 @@ pub(crate) fn known(local: &Local, id: NodeId) -> KnownMember {
 }
 
 /// Checks whether this node may talk to the peer at all.
-fn judge(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Result<(), String> {
+fn evaluate(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Result<(), String> {
     if let (Some(mine), Some(theirs)) = (me.cluster, other.cluster)
         && mine != theirs
     {
@@ -636,8 +636,8 @@ mod tests {
     const BINDING: [u8; 32] = [7; 32];
     const KEY_2: NodeKeyHash = NodeKeyHash([2; 32]);
 
-    fn judge(me: &Facts, other: &Hello, known: KnownMember) -> Result<(), String> {
-        super::judge(me, other, &needing(7, &[OLD]), known)
+    fn evaluate(me: &Facts, other: &Hello, known: KnownMember) -> Result<(), String> {
+        super::evaluate(me, other, &needing(7, &[OLD]), known)
     }
 
     fn node_2() -> Hello {
@@ -660,7 +660,7 @@ mod tests {
 
     #[test]
     fn g1_known_id_on_another_disk_is_refused() {
-        assert_eq!(judge(&me(), &node_2(), KnownMember::default()), Ok(()));
+        assert_eq!(evaluate(&me(), &node_2(), KnownMember::default()), Ok(()));
         let wiped = Hello {
             store_uuid: OTHER_DISK,
             cluster: None,
@@ -669,7 +669,7 @@ mod tests {
             ..node_2()
         };
         assert!(
-            judge(&me(), &wiped, KnownMember::default())
+            evaluate(&me(), &wiped, KnownMember::default())
                 .is_err_and(|why| why.contains("under a new id"))
         );
         let wiped_me = Facts {
@@ -679,7 +679,7 @@ mod tests {
             ..me()
         };
         assert!(
-            judge(&wiped_me, &node_2(), KnownMember::default())
+            evaluate(&wiped_me, &node_2(), KnownMember::default())
                 .is_err_and(|why| why.contains("under a new id"))
         );
     }
@@ -687,7 +687,7 @@ mod tests {
     #[test]
     fn foreign_duplicate_and_removed_nodes_are_refused() {
         assert!(
-            judge(
+            evaluate(
                 &me(),
                 &Hello {
                     cluster: Some(ClusterId(8)),
@@ -698,7 +698,7 @@ mod tests {
             .is_err()
         );
         let refused =
-            |other: Hello| judge(&me(), &other, KnownMember::default()).expect_err("refused");
+            |other: Hello| evaluate(&me(), &other, KnownMember::default()).expect_err("refused");
         assert!(
             refused(Hello {
                 node_id: 1,
@@ -723,7 +723,7 @@ mod tests {
             .contains("belongs to cluster")
         );
         assert!(
-            judge(
+            evaluate(
                 &me(),
                 &node_2(),
                 KnownMember {
@@ -741,9 +741,9 @@ mod tests {
             retired: false,
             key: Some(key),
         };
-        assert_eq!(judge(&me(), &node_2(), known(KEY_2)), Ok(()));
+        assert_eq!(evaluate(&me(), &node_2(), known(KEY_2)), Ok(()));
         let refused =
-            judge(&me(), &node_2(), known(NodeKeyHash([9; 32]))).expect_err("another key");
+            evaluate(&me(), &node_2(), known(NodeKeyHash([9; 32]))).expect_err("another key");
         assert!(refused.contains("node.key"), "{refused}");
         // The hello must name the key that the peer uses for TLS.
         assert!(
@@ -833,22 +833,23 @@ mod tests {
 
     #[test]
     fn refusal_names_node_without_the_wrapping_secret() {
-        let judged = |mine: &[[u8; 8]], my_needs: Needs, theirs: &[[u8; 8]], their_needs: Needs| {
-            let me = Facts {
-                secret_ids: mine.to_vec(),
-                needs: my_needs,
-                ..me()
+        let evaluated =
+            |mine: &[[u8; 8]], my_needs: Needs, theirs: &[[u8; 8]], their_needs: Needs| {
+                let me = Facts {
+                    secret_ids: mine.to_vec(),
+                    needs: my_needs,
+                    ..me()
+                };
+                super::evaluate(
+                    &me,
+                    &Hello {
+                        secret_ids: theirs.to_vec(),
+                        ..node_2()
+                    },
+                    &their_needs,
+                    KnownMember::default(),
+                )
             };
-            super::judge(
-                &me,
-                &Hello {
-                    secret_ids: theirs.to_vec(),
-                    ..node_2()
-                },
-                &their_needs,
-                KnownMember::default(),
-            )
-        };
         let lacks = |node: u64, id: &[u8; 8]| {
             Err(format!(
                 "node {node} lacks cluster secret {}, which wraps the signing keys",
@@ -857,35 +858,35 @@ mod tests {
         };
         // A secret is added, node by node.
         assert_eq!(
-            judged(&[OLD], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
+            evaluated(&[OLD], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
             Ok(())
         );
         // The old secret was removed too early, on the other side or on this one.
         assert_eq!(
-            judged(&[OLD, NEW], needing(7, &[OLD]), &[NEW], needing(7, &[OLD])),
+            evaluated(&[OLD, NEW], needing(7, &[OLD]), &[NEW], needing(7, &[OLD])),
             lacks(2, &OLD)
         );
         assert_eq!(
-            judged(&[NEW], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
+            evaluated(&[NEW], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
             lacks(1, &OLD)
         );
         // The keys were rewrapped. A node that missed this connects, with its old knowledge, to
         // nodes without the old secret.
         assert_eq!(
-            judged(&[NEW], needing(9, &[NEW]), &[NEW, OLD], needing(7, &[OLD])),
+            evaluated(&[NEW], needing(9, &[NEW]), &[NEW, OLD], needing(7, &[OLD])),
             Ok(())
         );
         assert_eq!(
-            judged(&[NEW, OLD], needing(7, &[OLD]), &[NEW], needing(9, &[NEW])),
+            evaluated(&[NEW, OLD], needing(7, &[OLD]), &[NEW], needing(9, &[NEW])),
             Ok(())
         );
         assert_eq!(
-            judged(&[NEW], needing(9, &[NEW]), &[OLD, NEW], needing(0, &[])),
+            evaluated(&[NEW], needing(9, &[NEW]), &[OLD, NEW], needing(0, &[])),
             Ok(()),
             "a new node"
         );
         assert_eq!(
-            judged(&[OLD], needing(0, &[]), &[NEW, OLD], needing(9, &[NEW])),
+            evaluated(&[OLD], needing(0, &[]), &[NEW, OLD], needing(9, &[NEW])),
             lacks(1, &NEW)
         );
     }

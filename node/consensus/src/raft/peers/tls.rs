@@ -13,7 +13,7 @@ use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::NodeKeyHash;
-use curfew_platform::dice;
+use curfew_platform::random;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{CryptoProvider, aws_lc_rs as provider, verify_tls13_signature_with_raw_key};
@@ -46,7 +46,7 @@ impl NodeKey {
     /// Generates a new key.
     #[must_use]
     pub fn generate() -> Self {
-        Self(dice::bytes())
+        Self(random::bytes())
     }
 
     /// The text form, which the node stores.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
 use curfew_model::command::Outcome;
 use curfew_model::domain::{
-    ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, Moment, NodeId, NodeKeyHash,
-    StoreUuid, Validity,
+    ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
+    Timestamp, Validity,
 };
 use curfew_model::domain::{FailedHandshakes, RefusedCommands};
 use curfew_model::tagged;
@@ -367,12 +367,12 @@ pub struct MemberHealth {
     pub handshakes: Option<FailedHandshakes>,
     /// What it has of the things that production needs.
     #[serde(with = "codec::Since::<22>")]
-    pub provision: Option<Provision>,
+    pub provision: Option<ProductionReadiness>,
 }
 
 /// What a node has of the things that production needs.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Provision {
+pub struct ProductionReadiness {
     /// Whether a program starts the node again after a crash or a reboot.
     pub is_supervised: bool,
     /// Whether its data directory has the root API key.
@@ -390,7 +390,7 @@ pub struct Provision {
 pub struct PartsStatus {
     /// The time up to which the stored revocation log is complete. Until the first file is stored,
     /// the time at which the node began writing.
-    pub until: Moment,
+    pub until: Timestamp,
     /// Whether parts are missing after the newest backup.
     pub has_gap: bool,
     /// Why the last attempt to write a part has failed.
@@ -459,9 +459,9 @@ pub struct BackupStatus {
     /// itself.
     pub every_seconds: Option<u64>,
     /// When the last complete backup was made, as far as the node knows.
-    pub last_at: Option<Moment>,
+    pub last_at: Option<Timestamp>,
     /// When a scheduled backup last failed since the start of the node.
-    pub failed_at: Option<Moment>,
+    pub failed_at: Option<Timestamp>,
     /// Why it failed.
     pub failure: Option<String>,
 }
@@ -566,14 +566,14 @@ pub(crate) struct Proposed {
 
 /// The fields of a heartbeat, taken when the acknowledgement came.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct AckPulse {
+pub(crate) struct AckFreshness {
     pub(crate) index: LogIndex,
     pub(crate) fresh: bool,
     pub(crate) staleness_ms: u64,
     pub(crate) max_staleness_ms: u64,
     pub(crate) boot: String,
     pub(crate) t_ms: u64,
-    pub(crate) now: Moment,
+    pub(crate) now: Timestamp,
 }
 
 /// A member's own addresses, from its settings.
@@ -690,7 +690,7 @@ tagged! {
         7 => Refused(CallRefusal),
         /// The acknowledgement is recorded. Contains the freshness of the node that serves the
         /// stream.
-        8 => Acked(AckPulse),
+        8 => Acked(AckFreshness),
         /// The leader accepts its own wall clock, which shows the same time.
         9 => ClockAccepted(()),
         /// The report of the node; `None` when it has not applied the index.

@@ -6,7 +6,7 @@ use crate::request::handler::ReadRequest;
 use crate::routes::sessions::device::{FoundDevice, SessionDevice};
 use crate::routes::sessions::shape::{RevokedShape, revoked_by};
 use actix_web::HttpResponse;
-use curfew_model::domain::{Moment, Position};
+use curfew_model::domain::{Position, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
 use curfew_state::{ACTIVITY_STEP_MS, ActivityPoint, Logout, LogoutScope, State};
@@ -18,8 +18,8 @@ pub(crate) struct ShowActivity;
 
 /// What the response needs from the state.
 pub(crate) struct FoundActivity {
-    now: Moment,
-    since: Moment,
+    now: Timestamp,
+    since: Timestamp,
     points: Vec<ActivityPoint>,
     logins: Vec<FoundDevice>,
     logouts: Vec<FoundLogout>,
@@ -38,7 +38,7 @@ impl ReadRequest for ShowActivity {
         Ok(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundActivity, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundActivity, Problem> {
         let mut found = FoundActivity {
             now,
             since: state.activity_since().unwrap_or(now),
@@ -92,7 +92,7 @@ impl ReadRequest for ShowActivity {
 }
 
 impl FoundLogout {
-    fn look_up(state: &State, logout: &Logout, now: Moment) -> Self {
+    fn look_up(state: &State, logout: &Logout, now: Timestamp) -> Self {
         let session = match logout.scope {
             LogoutScope::Session(rev) => state.session_by_rev(rev),
             LogoutScope::User | LogoutScope::All => None,
@@ -118,12 +118,12 @@ impl FoundLogout {
 pub(crate) struct ActivityShape<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    now: Moment,
+    now: Timestamp,
     /// When this node started counting. The counts are kept in memory, so they reset when the node
     /// restarts or installs a snapshot.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    since: Moment,
+    since: Timestamp,
     /// Includes anonymous sessions. Console sessions are excluded from all counts.
     active_sessions: u64,
     /// The number of active sessions that are anonymous.
@@ -148,7 +148,7 @@ struct PointShape {
     /// The start of the interval.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    at: Moment,
+    at: Timestamp,
     /// The number of active sessions at the end of the interval.
     active: u64,
     /// The number of those sessions that are anonymous.

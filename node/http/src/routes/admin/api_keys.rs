@@ -15,9 +15,9 @@ use curfew_crypto::tokens;
 use curfew_model::as_text::AsText;
 use curfew_model::command::{Command, CreateApiKey, Refusal, RevokeApiKey, RotateApiKey};
 use curfew_model::domain::{
-    ApiKey, ApiKeyId, LogIndex, Moment, NEW_KEY_AT_LOGIN, OWN_SESSIONS, check_name,
+    ApiKey, ApiKeyId, LogIndex, NEW_KEY_AT_LOGIN, OWN_SESSIONS, Timestamp, check_name,
 };
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::{DateTime, JsonObject, check_count, holds_credential, printable};
@@ -46,13 +46,13 @@ pub(crate) struct ListApiKeys {
 }
 
 impl ReadRequest for ListApiKeys {
-    type Found = (Vec<Arc<ApiKey>>, Moment);
+    type Found = (Vec<Arc<ApiKey>>, Timestamp);
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         page(&call.query, List::ApiKeys).map(|(limit, after)| Self { limit, after })
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
         Ok((state.api_keys_after(self.after, self.limit + 1), now))
     }
 
@@ -69,13 +69,13 @@ impl ReadRequest for ListApiKeys {
 pub(crate) struct ShowApiKey(ApiKeyId);
 
 impl ReadRequest for ShowApiKey {
-    type Found = (Arc<ApiKey>, Moment);
+    type Found = (Arc<ApiKey>, Timestamp);
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         id_of(call).map(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
         Ok((state.api_key(self.0).cloned().ok_or_else(unknown)?, now))
     }
 
@@ -100,7 +100,7 @@ impl WriteRequest for ApiKeyCreation {
         // has expired.
         may_grant(
             &call.caller,
-            CheckedApiKey::check(request.clone(), Moment::default())?.scopes,
+            CheckedApiKey::check(request.clone(), Timestamp::default())?.scopes,
         )?;
         Ok(Self {
             request,
@@ -119,10 +119,10 @@ impl WriteRequest for ApiKeyCreation {
             let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
             return Err(Problem::field(detail).into());
         }
-        let drawn = dice::token_bytes();
+        let drawn = random::token_bytes();
         let scopes = new.bits();
         let command = CreateApiKey {
-            id: dice::api_key_id(),
+            id: random::api_key_id(),
             name: new.name,
             application: new.application,
             scopes,
@@ -189,7 +189,7 @@ impl WriteRequest for ApiKeyRotation {
             )
             .into());
         }
-        let drawn = dice::token_bytes();
+        let drawn = random::token_bytes();
         let command = RotateApiKey {
             id: self.id,
             hash: tokens::hash_key(&tokens::api_key_of(drawn)),
@@ -318,18 +318,18 @@ pub struct ApiKeyShape {
     #[serde(default)]
     #[schemars(!default)]
     pub new_key_at_login: bool,
-    pub created_at: AsText<Moment>,
+    pub created_at: AsText<Timestamp>,
     pub created_by: String,
-    pub expires_at: Option<AsText<Moment>>,
-    pub rotated_at: Option<AsText<Moment>>,
+    pub expires_at: Option<AsText<Timestamp>>,
+    pub rotated_at: Option<AsText<Timestamp>>,
     /// When the secret from before the last rotation stops being valid, or `null` if it is no
     /// longer valid.
-    pub overlap_until: Option<AsText<Moment>>,
-    pub last_used_at: Option<AsText<Moment>>,
+    pub overlap_until: Option<AsText<Timestamp>>,
+    pub last_used_at: Option<AsText<Timestamp>>,
 }
 
 impl ApiKeyShape {
-    pub(super) fn new(key: &ApiKey, now: Moment) -> Self {
+    pub(super) fn new(key: &ApiKey, now: Timestamp) -> Self {
         Self {
             id: AsText(key.id),
             name: key.name.clone(),
@@ -361,7 +361,7 @@ struct CheckedApiKey {
     own_sessions: bool,
     /// Whether each login of the application gets a new key for its session.
     new_key_at_login: bool,
-    expires_at: Option<Moment>,
+    expires_at: Option<Timestamp>,
 }
 
 impl CheckedApiKey {
@@ -373,7 +373,7 @@ impl CheckedApiKey {
             | bit(self.new_key_at_login, NEW_KEY_AT_LOGIN)
     }
 
-    fn check(body: NewKeyRequest, now: Moment) -> Result<Self, Problem> {
+    fn check(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
         let (name, application) = (
             name("name", body.name)?,
             body.application
@@ -465,8 +465,8 @@ fn scopes_of(names: Vec<String>) -> Result<ApiScopes, Problem> {
 fn expires_at(
     in_seconds: Option<u64>,
     at: Option<DateTime>,
-    now: Moment,
-) -> Result<Option<Moment>, Problem> {
+    now: Timestamp,
+) -> Result<Option<Timestamp>, Problem> {
     match (in_seconds, at.map(|DateTime(at)| at)) {
         (Some(_), Some(_)) => Err(Problem::field(
             "expires_in_seconds and expires_at are mutually exclusive; send only one of them",
@@ -501,7 +501,7 @@ mod tests {
     use curfew_service::json;
     use serde_json::{Value, json};
 
-    const NOW: Moment = Moment(1_767_261_600_000);
+    const NOW: Timestamp = Timestamp(1_767_261_600_000);
 
     fn fields(body: &Value) -> JsonObject {
         json::parse_object(body.to_string().as_bytes()).expect("an object")
@@ -615,10 +615,10 @@ mod tests {
                 hash: SecretHash([3; 32]),
                 until: NOW.plus_ms(1),
             }),
-            created_at: Moment(0),
-            rotated_at: Some(Moment(1)),
+            created_at: Timestamp(0),
+            rotated_at: Some(Timestamp(1)),
             expires_at: None,
-            last_used_at: Some(Moment(2)),
+            last_used_at: Some(Timestamp(2)),
             created_by: "root".to_owned(),
         };
         let shown =

@@ -9,8 +9,8 @@ use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use curfew_crypto::tokens;
 use curfew_model::command::{AddApplication, Command, CreateApiKey, Refusal};
-use curfew_model::domain::{Application, Moment, NEW_KEY_AT_LOGIN, ROOT_KEY_NAME};
-use curfew_platform::dice;
+use curfew_model::domain::{Application, NEW_KEY_AT_LOGIN, ROOT_KEY_NAME, Timestamp};
+use curfew_platform::random;
 use curfew_service::caller::{Access, Caller};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::console;
@@ -66,7 +66,7 @@ pub struct ApplicationShape {
 }
 
 impl ApplicationShape {
-    fn new(state: &State, application: &Application, now: Moment) -> Self {
+    fn new(state: &State, application: &Application, now: Timestamp) -> Self {
         let sharing = state
             .applications()
             .filter(|it| it.users == application.users && it.index != application.index);
@@ -171,7 +171,7 @@ impl ReadRequest for ShowApplication {
         })
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<ApplicationShape, Problem> {
+    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<ApplicationShape, Problem> {
         let application = state.application(&self.name).ok_or_else(unknown)?;
         Ok(ApplicationShape::new(state, application, now))
     }
@@ -243,10 +243,10 @@ impl WriteRequest for ApplicationCreation {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (request, drawn) = (&self.0, dice::token_bytes());
+        let (request, drawn) = (&self.0, random::token_bytes());
         let new_key_at_login = request.new_key_at_login.unwrap_or(false);
         let api_key = CreateApiKey {
-            id: dice::api_key_id(),
+            id: random::api_key_id(),
             name: free_key_name(&call.service().state(), &request.name),
             application: request.name.clone(),
             scopes: scopes().bits()

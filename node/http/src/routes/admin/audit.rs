@@ -7,7 +7,7 @@ use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ApiKeyId, AuditEntry, Moment};
+use curfew_model::domain::{ApiKeyId, AuditEntry, Timestamp};
 use curfew_service::error::Problem;
 use curfew_state::{AuditChain, State};
 use schemars::JsonSchema;
@@ -42,7 +42,7 @@ pub struct AuditShape {
     #[serde(flatten)]
     pub link: AuditLink,
     /// The cluster time of the response.
-    pub at: AsText<Moment>,
+    pub at: AsText<Timestamp>,
     /// The name of the API key, or `-` for an unknown key. When a user logs out devices, this is
     /// the user's session ID.
     pub key_name: String,
@@ -134,7 +134,7 @@ impl ReadRequest for ListAudit {
         })
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<AuditEntries, Problem> {
+    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<AuditEntries, Problem> {
         Ok(self.find(state))
     }
 
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn shown_entry_has_the_text_that_is_hashed() {
         let record = AuditRecord {
-            at: Moment(1_767_261_600_000),
+            at: Timestamp(1_767_261_600_000),
             key_name: "billing".to_owned(),
             key_id: Some(ApiKeyId([1; 12])),
             client: "::1".to_owned(),

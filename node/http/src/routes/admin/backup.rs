@@ -10,8 +10,8 @@ use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use bytes::Bytes;
 use curfew_backup::{self as backup, BackupHeader, BackupKey, PASSPHRASE_MIN_CHARS, Protection};
 use curfew_consensus::raft::Cluster;
-use curfew_model::domain::{Moment, Position};
-use curfew_platform::dice;
+use curfew_model::domain::{Position, Timestamp};
+use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
 use curfew_telemetry::names;
 use futures::{Stream, stream};
@@ -170,7 +170,7 @@ pub async fn begin_backup(
         release: env!("CARGO_PKG_VERSION").to_owned(),
         content_bytes: snapshot.len(),
         protection,
-        salt: dice::bytes(),
+        salt: random::bytes(),
     };
     Ok((snapshot.reader(), header, is_current))
 }
@@ -191,8 +191,8 @@ pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: 
 
 /// Records a stored backup that includes every previously acknowledged write. Returns the current
 /// time.
-fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Moment {
-    let now = Moment(cluster.clock().wall_ms());
+fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Timestamp {
+    let now = Timestamp(cluster.clock().wall_ms());
     cluster.note_backups(|backups| backups.last_at = Some(now));
     metrics::gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)
         .set(u32::try_from(now.0 / 1_000).unwrap_or(u32::MAX));

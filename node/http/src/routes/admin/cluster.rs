@@ -14,7 +14,7 @@ use curfew_consensus::raft::{
 };
 use curfew_crypto::secret::hex;
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid, Validity};
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp, Validity};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
 use curfew_service::write::AppliedWrite;
@@ -491,7 +491,7 @@ pub struct LeaderShape {
 pub struct LeaderSeenShape {
     pub node_id: NodeId,
     pub term: u64,
-    pub at: AsText<Moment>,
+    pub at: AsText<Timestamp>,
 }
 
 impl LeaderSeenShape {
@@ -517,7 +517,7 @@ pub struct MemberShape {
     /// When the member last responded, accurate to about a second. `null` if it is responding or
     /// the time is unknown. If neither the leader nor this node has heard from it, this is when
     /// this node first saw the leader.
-    pub unreachable_since: Option<AsText<Moment>>,
+    pub unreachable_since: Option<AsText<Timestamp>>,
     pub matched_index: Option<LogIndex>,
     pub lag_ms: Option<u64>,
     pub clock_offset_ms: Option<i64>,
@@ -544,8 +544,8 @@ pub struct MemberShape {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CertificateShape {
     pub listener: String,
-    pub valid_from: Option<AsText<Moment>>,
-    pub expires_at: Option<AsText<Moment>>,
+    pub valid_from: Option<AsText<Timestamp>>,
+    pub expires_at: Option<AsText<Timestamp>>,
 }
 
 impl CertificateShape {
@@ -564,9 +564,9 @@ pub struct BackupShape {
     /// The interval between scheduled backups, or `null` if the member has no backup schedule.
     pub every_seconds: Option<u64>,
     /// The time of the last complete backup that the member knows about.
-    pub last_at: Option<AsText<Moment>>,
+    pub last_at: Option<AsText<Timestamp>>,
     /// When a scheduled backup last failed since the member started. `failure` contains the reason.
-    pub failed_at: Option<AsText<Moment>>,
+    pub failed_at: Option<AsText<Timestamp>>,
     pub failure: Option<String>,
 }
 
@@ -680,7 +680,7 @@ mod tests {
     use curfew_service::json;
     use serde_json::{Value, json};
 
-    const AT: Moment = Moment(1_767_261_600_000);
+    const AT: Timestamp = Timestamp(1_767_261_600_000);
     const UUID: &str = "01020304-0506-0708-090a-0b0c0d0e0f10";
 
     fn status() -> ClusterStatus {

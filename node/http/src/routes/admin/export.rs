@@ -16,7 +16,8 @@ use curfew_backup::{
 use curfew_consensus::raft::Cluster;
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
-    ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session, SessionId,
+    ClusterId, Fingerprint, LogIndex, Policy, Position, RevocationEntry, Session, SessionId,
+    Timestamp,
 };
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem, problems};
@@ -40,7 +41,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
     let since = call
         .query
         .get("until")
-        .map(str::parse::<Moment>)
+        .map(str::parse::<Timestamp>)
         .transpose()
         .map_err(|error| Problem::field(format!("until: {error}")))?;
     // The node then has everything that was acknowledged before this moment. What is acknowledged
@@ -65,9 +66,9 @@ pub struct StepCursor {
     /// The step begins after this position.
     pub position: Position,
     /// All that was acknowledged before this time is at or before the position.
-    pub until: Moment,
+    pub until: Timestamp,
     /// No later entry has an earlier time.
-    pub last_at: Moment,
+    pub last_at: Timestamp,
 }
 
 /// Why there is no [`EndedStep`].
@@ -118,7 +119,7 @@ pub async fn next_step(
     Ok((step, next))
 }
 
-async fn export_part(read: EndedSince, until: Moment) -> Result<ExportPart, Problem> {
+async fn export_part(read: EndedSince, until: Timestamp) -> Result<ExportPart, Problem> {
     let sessions = match read.changed {
         ChangedSessions::Known(sessions) => sessions,
         ChangedSessions::Unknown(state) => {
@@ -186,7 +187,7 @@ impl EndedSince {
         state: &State,
         cluster: ClusterId,
         after: Option<Position>,
-        since: Option<Moment>,
+        since: Option<Timestamp>,
     ) -> Result<Self, Problem> {
         let position = Position {
             cluster,
@@ -288,7 +289,7 @@ fn changed_session(session: &Session) -> ChangedSession {
     }
 }
 
-fn early_end((id, expires_at): (SessionId, Moment)) -> EarlyEnd {
+fn early_end((id, expires_at): (SessionId, Timestamp)) -> EarlyEnd {
     EarlyEnd {
         session_id: AsText(id),
         expires_at: AsText(expires_at),

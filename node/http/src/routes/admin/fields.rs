@@ -27,8 +27,8 @@ const PATTERN_MAX_BYTES: usize = 128;
 /// The highest quota of plain values. Every node keeps them in memory.
 const QUOTA_MAX_BYTES: u64 = 16 << 30;
 /// How long the response to a change waits for the leader to read the sessions again.
-const WALK_WAIT_MAX: Duration = Duration::from_secs(2);
-const WALK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const REINDEX_WAIT_MAX: Duration = Duration::from_secs(2);
+const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -255,14 +255,14 @@ impl WriteRequest for ChangeFields {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let (application, deadline) = (&self.set.application, Deadline::after(WALK_WAIT_MAX));
+        let (application, deadline) = (&self.set.application, Deadline::after(REINDEX_WAIT_MAX));
         let is_at_work = || {
             let state = call.service().state();
             state.last_applied() < written.index
                 || StoreReport::new(&state, application).reading_again
         };
         while !self.is_dry_run && is_at_work() && !deadline.has_passed() {
-            wait::sleep(WALK_CHECK_INTERVAL).await;
+            wait::sleep(REINDEX_CHECK_INTERVAL).await;
         }
         let mut shape = shape(call, application).await?;
         shape.keys.moves = self.is_dry_run.then_some(MovesShape {

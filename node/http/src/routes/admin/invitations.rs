@@ -12,9 +12,9 @@ use curfew_consensus::raft::InvitationCode;
 use curfew_model::as_text::AsText;
 use curfew_model::command::{self, Command};
 use curfew_model::domain::{
-    Invitation, InvitationId, InvitationRefusal, LogIndex, Moment, StoreUuid,
+    Invitation, InvitationId, InvitationRefusal, LogIndex, StoreUuid, Timestamp,
 };
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::scope::{ApiScope, ApiScopes};
 use curfew_service::write::{AppliedWrite, still_there};
@@ -74,7 +74,7 @@ impl WriteRequest for NewInvitation {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (id, secret) = (dice::invitation_id(), dice::token_bytes());
+        let (id, secret) = (random::invitation_id(), random::token_bytes());
         let (hash, by) = (
             code(call, id, secret)?.hash(),
             call.caller.name().to_owned(),
@@ -140,13 +140,13 @@ pub struct InvitationList {
 pub(crate) struct ListInvitations;
 
 impl ReadRequest for ListInvitations {
-    type Found = (Vec<Arc<Invitation>>, Moment);
+    type Found = (Vec<Arc<Invitation>>, Timestamp);
 
     async fn read(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
         Ok((state.invitations().cloned().collect(), now))
     }
 
@@ -205,7 +205,11 @@ fn code(call: &Call, id: InvitationId, secret: [u8; 32]) -> Result<InvitationCod
         .ok_or_else(problems::not_formed)
 }
 
-fn invitation_from(command: command::CreateInvitation, index: LogIndex, now: Moment) -> Invitation {
+fn invitation_from(
+    command: command::CreateInvitation,
+    index: LogIndex,
+    now: Timestamp,
+) -> Invitation {
     let command::CreateInvitation {
         id,
         hash,
@@ -241,13 +245,13 @@ pub struct InvitationShape {
     pub status: String,
     pub uses: u64,
     pub used: usize,
-    pub created_at: AsText<Moment>,
+    pub created_at: AsText<Timestamp>,
     pub created_by: String,
-    pub expires_at: AsText<Moment>,
+    pub expires_at: AsText<Timestamp>,
 }
 
 impl InvitationShape {
-    fn new(row: &Invitation, now: Moment) -> Self {
+    fn new(row: &Invitation, now: Timestamp) -> Self {
         // Check for a node that has not used the invitation yet: no node has the store UUID zero.
         let status = match row.refusal(StoreUuid::default(), now) {
             None => "open",

@@ -5,7 +5,7 @@ use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{Confirmation, NodeProgress};
 use actix_web::HttpResponse;
 use curfew_model::domain::{
-    LogIndex, Moment, NodeId, Position, Receipt, ReceiptDevice, ReceiptScope, SessionId,
+    LogIndex, NodeId, Position, Receipt, ReceiptDevice, ReceiptScope, SessionId, Timestamp,
 };
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
@@ -94,7 +94,7 @@ pub(crate) struct ReceiptShape<'a> {
     index: LogIndex,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    at: Moment,
+    at: Timestamp,
     /// The node that waited for the confirmation.
     node_id: NodeId,
     /// The name of the API key that made the revocation.

@@ -9,7 +9,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::HeaderName;
 use curfew_model::command::{NoteDelivery, WebhookChange};
 use curfew_model::domain::{Owner, WebhookHeaders};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::{NextStep, OutgoingMessage};
@@ -53,7 +53,7 @@ impl WriteRequest for HeadersChange {
         find(call, name)?;
         let values: Vec<_> = headers.values().map(String::as_str).collect();
         let (owner, values) = (Owner::WebhookSecret(name.clone()), values.join("\n"));
-        let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), dice::bytes());
+        let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
         let headers = WebhookHeaders {
             names: headers.keys().cloned().collect(),
             values: (!headers.is_empty()).then(encrypt),

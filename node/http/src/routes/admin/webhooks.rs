@@ -8,8 +8,8 @@ use crate::request::position::WritePosition;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_model::command::{ChangeWebhook, Command, NewWebhook, Refusal, WebhookChange};
-use curfew_model::domain::{Moment, NodeId, Owner, SealedSecret, Webhook, WebhookPause};
-use curfew_platform::dice;
+use curfew_model::domain::{NodeId, Owner, SealedSecret, Timestamp, Webhook, WebhookPause};
+use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::{OutgoingMessage, secret_text};
@@ -109,7 +109,7 @@ impl ReadRequest for ListWebhooks {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Found, Problem> {
         Ok(state
             .webhooks()
             .map(|it| WebhookShape::new(state, it))
@@ -240,10 +240,10 @@ pub(super) fn find(call: &Call, name: &str) -> Result<Arc<Webhook>, Problem> {
 }
 
 fn new_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
-    let (drawn, owner) = (dice::token_bytes(), Owner::WebhookSecret(name.to_owned()));
+    let (drawn, owner) = (random::token_bytes(), Owner::WebhookSecret(name.to_owned()));
     (
         drawn,
-        call.shared.secrets.encrypt(&owner, &drawn, dice::bytes()),
+        call.shared.secrets.encrypt(&owner, &drawn, random::bytes()),
     )
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn ask(call: Call) -> HandlerResult {
             "send a JWT or a session token as Authorization: Bearer <token>",
         )
     };
-    let session = judge(&call, tokens).await?.ok_or_else(missing)?;
+    let session = evaluate(&call, tokens).await?.ok_or_else(missing)?;
     call.shared
         .actors
         .seen(&session, call.shared.cluster.now())
@@ -71,7 +71,7 @@ fn tokens_of(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
 }
 
 /// Finds the active session of a request by its tokens. Returns `None` if it has none.
-async fn judge(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>, Problem> {
+async fn evaluate(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>, Problem> {
     let audience = one_header(call.headers(), &AUDIENCE)?;
     let mut verdicts = Vec::with_capacity(tokens.len());
     // A node checks with a quorum before it rejects the token of an unknown or expired session.

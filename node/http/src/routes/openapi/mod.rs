@@ -36,7 +36,7 @@ pub(crate) fn show(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
 /// Collects the schemas of requests and of responses: the two schemas of one type may differ.
 struct Schemas {
     asked: SchemaGenerator,
-    told: SchemaGenerator,
+    reported: SchemaGenerator,
 }
 
 impl Schemas {
@@ -55,13 +55,13 @@ impl Schemas {
             .with(|settings| settings.definitions_path = "/components/schemas".into());
         Self {
             asked: settings.clone().for_deserialize().into_generator(),
-            told: settings.for_serialize().into_generator(),
+            reported: settings.for_serialize().into_generator(),
         }
     }
 
     fn all(mut self) -> Map<String, Value> {
         let mut all = self.asked.take_definitions(true);
-        all.extend(self.told.take_definitions(true));
+        all.extend(self.reported.take_definitions(true));
         all
     }
 }
@@ -228,7 +228,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
             schemas.subschema_for::<ProblemDocument>()
         })
     };
-    let problem = json!({media_type: {"schema": schema(&mut schemas.told)}});
+    let problem = json!({media_type: {"schema": schema(&mut schemas.reported)}});
     for (status, kinds) in route.refusals() {
         let codes: Vec<String> = kinds
             .iter()
@@ -255,10 +255,10 @@ fn content(route: &Route, schemas: &mut Schemas) -> Value {
     let text = json!({"type": "string"});
     match (route.gives, route.pattern) {
         (Some(schema), _) if route.access == RouteAccess::Scope(ApiScope::SessionsRevoke) => {
-            let progress = schemas.told.subschema_for::<RevocationProgress>();
-            json!({"application/json": {"schema": schema(&mut schemas.told)}, "text/event-stream": {"schema": progress}})
+            let progress = schemas.reported.subschema_for::<RevocationProgress>();
+            json!({"application/json": {"schema": schema(&mut schemas.reported)}, "text/event-stream": {"schema": progress}})
         }
-        (Some(schema), _) => json!({"application/json": {"schema": schema(&mut schemas.told)}}),
+        (Some(schema), _) => json!({"application/json": {"schema": schema(&mut schemas.reported)}}),
         (None, "/metrics") => json!({"text/plain": {"schema": text}}),
         (None, "/v1/revocations/stream") => json!({"text/event-stream": {"schema": text}}),
         (None, "/admin/v1/backup") => json!({"application/octet-stream": {"schema": binary()}}),

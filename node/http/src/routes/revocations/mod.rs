@@ -14,7 +14,7 @@ use crate::request::freshness::strict_if_asked;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use bytes::Bytes;
-use curfew_consensus::feed::{ListedRevocation, Pulse, StaleMode, Stream, Subscription};
+use curfew_consensus::feed::{FreshnessFields, ListedRevocation, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_model::domain::{LogIndex, Position};
 use curfew_service::error::{Kind, Problem, problems};
@@ -51,7 +51,7 @@ pub struct RevocationList<Revocation = ListedRevocation> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nonce: Option<String>,
     #[serde(flatten)]
-    pub pulse: Pulse,
+    pub freshness_fields: FreshnessFields,
     pub next_cursor: Option<String>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
             revocations: page.revocations,
             position: page.position.to_string(),
             nonce,
-            pulse: page.pulse,
+            freshness_fields: page.freshness_fields,
             next_cursor: page
                 .next_after
                 .map(|after| cursor::write(List::Revocations, after)),
@@ -123,7 +123,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     }
     let ahead = subscription.after.filter(|after| {
         Some(after.cluster) == call.shared.cluster.cluster_id()
-            && after.index > call.shared.hub.told()
+            && after.index > call.shared.hub.reported()
     });
     let invented = ahead.map(|after| {
         wait_until_index_is_disproved(call.shared.cluster.clone(), after.index).boxed_local()
@@ -186,7 +186,7 @@ impl StreamBody {
 #[schemars(rename = "Acknowledged")]
 pub(crate) struct AckResponse {
     #[serde(flatten)]
-    pulse: Pulse,
+    freshness_fields: FreshnessFields,
     #[serde(skip_serializing_if = "Option::is_none")]
     nonce: Option<String>,
 }
@@ -206,7 +206,7 @@ pub(crate) async fn ack(mut call: Call) -> HandlerResult {
         )
         .await;
     Ok(HttpResponse::Ok().json(AckResponse {
-        pulse: acked.map_err(Problem::from)?,
+        freshness_fields: acked.map_err(Problem::from)?,
         nonce: ack.nonce,
     }))
 }

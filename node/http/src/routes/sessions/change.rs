@@ -11,7 +11,7 @@ use crate::request::handler::{Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
 use curfew_crypto::tokens::SessionToken;
-use curfew_model::domain::{Moment, SessionId};
+use curfew_model::domain::{SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::find::{self, FoundSession};
 use curfew_service::sessions::change::{CheckedChange, Merge};
@@ -133,7 +133,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 fn check_change(
     request: ChangeRequest,
     expected: Expected,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<CheckedChange, Problem> {
     let ChangeRequest {
         attributes,
@@ -169,7 +169,7 @@ mod tests {
     use curfew_service::json;
     use serde_json::json;
 
-    const NOW: Moment = Moment(1_767_261_600_000);
+    const NOW: Timestamp = Timestamp(1_767_261_600_000);
 
     fn read(body: &Value, version: Option<u64>) -> Result<CheckedChange, Problem> {
         let expected = version.map_or_else(Expected::default, Expected::only);

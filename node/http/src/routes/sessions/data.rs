@@ -7,7 +7,7 @@ use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::{ContentType, ETAG};
 use bytes::Bytes;
-use curfew_model::domain::{Moment, SessionId};
+use curfew_model::domain::{SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::find;
 use curfew_service::sessions::versions::Expected;
@@ -24,7 +24,7 @@ impl ReadRequest for ShowData {
         find::id_of(&call.part("session_id")?).map(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<SessionData, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<SessionData, Problem> {
         call.service().data(state, self.0, now)
     }
 

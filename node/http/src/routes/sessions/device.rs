@@ -4,7 +4,7 @@
 use super::device_name::{browser, device_name, model, system};
 use super::shape::{RevokedShape, ended_at, revoked, status_name};
 use crate::format::display::{display, display_if_there};
-use curfew_model::domain::{Moment, Position, Session, SessionId, SessionStatus};
+use curfew_model::domain::{Position, Session, SessionId, SessionStatus, Timestamp};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -103,7 +103,7 @@ pub(crate) struct FoundDevice {
 }
 
 impl FoundDevice {
-    pub(crate) fn new(state: &State, session: Arc<Session>, now: Moment) -> Self {
+    pub(crate) fn new(state: &State, session: Arc<Session>, now: Timestamp) -> Self {
         let status = state.session_status(&session, now);
         let receipt = match &status {
             SessionStatus::Ended(ending) => state.receipt_of(&session, ending),
@@ -131,13 +131,13 @@ pub(crate) struct SessionDevice<'a> {
     application: &'a str,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    started_at: Moment,
+    started_at: Timestamp,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    last_seen_at: Moment,
+    last_seen_at: Timestamp,
     #[serde(serialize_with = "display_if_there")]
     #[schemars(with = "Option<String>")]
-    ended_at: Option<Moment>,
+    ended_at: Option<Timestamp>,
     revoked: Option<RevokedShape<'a>>,
     actor: Option<DeviceActor>,
     /// The position of the receipt for the session's revocation, if the receipt is retained.

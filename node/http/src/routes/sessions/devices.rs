@@ -16,7 +16,7 @@ use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use curfew_model::command::UserSelector;
-use curfew_model::domain::{Moment, Session, SessionId};
+use curfew_model::domain::{Session, SessionId, Timestamp};
 use curfew_service::audit::open;
 use curfew_service::error::Problem;
 use curfew_service::find;
@@ -61,10 +61,10 @@ struct DeviceShape {
     ip_address: Option<String>,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    started_at: Moment,
+    started_at: Timestamp,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    last_seen_at: Moment,
+    last_seen_at: Timestamp,
     /// The staff member who is impersonating the user. If set, this session is not one of the
     /// user's own devices.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ impl ReadRequest for ListDevices {
         Ok(Self { limit })
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
         let mut found = call.service().devices(state, now)?;
         found.truncate(self.limit);
         Ok(found)

@@ -12,8 +12,8 @@ use actix_web::HttpResponse;
 use curfew_crypto::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
-    Cause, Moment, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId,
-    SessionStatus, TokenHash,
+    Cause, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId, SessionStatus,
+    Timestamp, TokenHash,
 };
 use curfew_service::credential::{
     JWT_AS_TOKEN, MALFORMED_TOKEN, SessionCredential, TOKEN_AS_JWT, must_be_exchangeable,
@@ -36,7 +36,7 @@ pub(crate) struct Explain {
 }
 
 impl ReadRequest for Explain {
-    type Found = (FoundSession, Arc<Policy>, Moment);
+    type Found = (FoundSession, Arc<Policy>, Timestamp);
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         if call.has_part("session_id") {
@@ -48,7 +48,7 @@ impl ReadRequest for Explain {
         Self::from_body(call.body().await?)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
         let found = match &self.presented {
             ExplainSubject::Token(token) => call.service().session_of_token(state, token, now)?,
             ExplainSubject::Id(id) | ExplainSubject::Jwt(_, id) => {
@@ -144,7 +144,7 @@ impl Explain {
 struct Rule {
     name: &'static str,
     /// When the rule ended the session or the JWT, or when it will.
-    at: Option<Moment>,
+    at: Option<Timestamp>,
     detail: String,
 }
 
@@ -216,7 +216,7 @@ impl Rule {
         verdict: &Result<VerifiedJwt, VerifyError>,
         found: &FoundSession,
         policy: &Policy,
-        now: Moment,
+        now: Timestamp,
     ) -> Option<Self> {
         let refused = |name, detail: String| {
             Some(Self {
@@ -238,7 +238,7 @@ impl Rule {
                 let too_old = must_be_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;
                 Some(Self {
                     name: "jwt_expired",
-                    at: Some(Moment(0).plus_ms(jwt.expires_at.saturating_mul(1000))),
+                    at: Some(Timestamp(0).plus_ms(jwt.expires_at.saturating_mul(1000))),
                     detail: too_old.detail().to_owned(),
                 })
             }
@@ -269,7 +269,7 @@ pub struct Explained<'a> {
     /// `clock`, `key_withdrawn`, or `key_retired`.
     pub rule: Cow<'static, str>,
     /// When the rule ended or will end the session or JWT.
-    pub at: Option<AsText<Moment>>,
+    pub at: Option<AsText<Timestamp>>,
     pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
@@ -279,7 +279,7 @@ pub struct Explained<'a> {
     pub dropped_writes: Option<u32>,
     /// When the most recent late save arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_dropped_at: Option<AsText<Moment>>,
+    pub last_dropped_at: Option<AsText<Timestamp>>,
     /// `true` if the session was created under the key of a revoked login by the same user. Omitted
     /// otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -290,13 +290,13 @@ pub struct Explained<'a> {
 /// The responding node's clock, which time-based rules depend on.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ClockShape {
-    pub now: AsText<Moment>,
+    pub now: AsText<Timestamp>,
     pub wall_offset_ms: i64,
     pub stepped: bool,
 }
 
 impl<'a> Explained<'a> {
-    fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Moment) -> Self {
+    fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Timestamp) -> Self {
         let clock = ClockShape {
             now: AsText(now),
             wall_offset_ms: shared.cluster.clock_offset_ms(),
@@ -344,7 +344,7 @@ mod tests {
     fn every_ending_is_explained_by_its_rule() {
         let ended = |cause| {
             SessionStatus::Ended(Ending {
-                at: Moment(9_000),
+                at: Timestamp(9_000),
                 index: 42,
                 cause,
             })
@@ -386,7 +386,7 @@ mod tests {
         );
         assert_eq!(
             named(&SessionStatus::Expired(SessionDeadline {
-                at: Moment(9_000),
+                at: Timestamp(9_000),
                 idle: true
             }))
             .0,
@@ -401,7 +401,7 @@ mod tests {
             status,
         };
         let against = |verdict: Result<VerifiedJwt, VerifyError>, status, now| {
-            Rule::against(&verdict, &found(status), &Policy::default(), Moment(now))
+            Rule::against(&verdict, &found(status), &Policy::default(), Timestamp(now))
                 .map(|rule| rule.name)
         };
         for (error, name) in [

@@ -3,7 +3,7 @@
 use super::actor::ActorRequest;
 use super::data_text;
 use curfew_model::domain::{
-    Acr, Factor, METHOD_MAX_CHARS, Moment, Policy, TokenHash, check_user_id, is_method,
+    Acr, Factor, METHOD_MAX_CHARS, Policy, Timestamp, TokenHash, check_user_id, is_method,
 };
 use curfew_service::credential::SessionCredential;
 use curfew_service::error::Problem;
@@ -31,7 +31,7 @@ const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
 pub(crate) fn check_start(
     request: StartRequest,
     policy: &Policy,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<NewSession, Problem> {
     let factors = request.factors.unwrap_or_default();
     json::check_count("factors", factors.len(), FACTORS_MAX)?;
@@ -297,7 +297,7 @@ pub(crate) fn lifetime(
 ///
 /// # Errors
 /// Names the invalid field.
-pub(crate) fn factor(name: &str, entry: FactorRequest, now: Moment) -> Result<Factor, Problem> {
+pub(crate) fn factor(name: &str, entry: FactorRequest, now: Timestamp) -> Result<Factor, Problem> {
     let FactorRequest { method, at } = entry;
     if !is_method(&method) {
         return Err(Problem::field(format!(
@@ -346,7 +346,7 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    const NOW: Moment = Moment(1_767_261_600_000);
+    const NOW: Timestamp = Timestamp(1_767_261_600_000);
 
     fn read_under(policy: &Policy, body: &Value) -> Result<NewSession, Problem> {
         check_start(

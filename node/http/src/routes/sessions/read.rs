@@ -10,7 +10,7 @@ use crate::request::call::{Call, HandlerResult, about};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_model::domain::{LogIndex, Moment, SessionId};
+use curfew_model::domain::{LogIndex, SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::find::{self, FoundPage, FoundSession};
 use curfew_state::State;
@@ -27,7 +27,7 @@ impl ReadRequest for ShowSession {
         find::id_of(&call.part("session_id")?).map(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundSession, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundSession, Problem> {
         call.service().session(state, self.0, now)
     }
 
@@ -82,7 +82,7 @@ impl ReadRequest for ListSessions {
         })
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundPage, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundPage, Problem> {
         let (whose, page) = ((&*self.user_id, self.active_only), (self.limit, self.after));
         call.service().sessions_of_user(state, whose, page, now)
     }

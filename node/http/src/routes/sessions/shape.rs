@@ -9,7 +9,7 @@ use bytes::Bytes;
 use curfew_crypto::tokens::Minted;
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
-    Cause, Ending, Factor, LogIndex, Moment, Session, SessionId, SessionStatus,
+    Cause, Ending, Factor, LogIndex, Session, SessionId, SessionStatus, Timestamp,
 };
 use curfew_service::error::{Kind, Problem};
 use curfew_state::SessionData;
@@ -37,7 +37,7 @@ pub struct SessionAnswer<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub jwt_expires_at: Option<AsText<Moment>>,
+    pub jwt_expires_at: Option<AsText<Timestamp>>,
     /// The session's data, encoded in Base64. Included only if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
@@ -171,10 +171,10 @@ pub struct SessionShape<'a> {
     pub user_id: Option<Cow<'a, str>>,
     /// `active`, `expired` or `revoked`.
     pub status: Cow<'static, str>,
-    pub started_at: AsText<Moment>,
-    pub last_seen_at: AsText<Moment>,
-    pub expires_at: AsText<Moment>,
-    pub idle_expires_at: Option<AsText<Moment>>,
+    pub started_at: AsText<Timestamp>,
+    pub last_seen_at: AsText<Timestamp>,
+    pub expires_at: AsText<Timestamp>,
+    pub idle_expires_at: Option<AsText<Timestamp>>,
     #[schemars(with = "Map<String, Value>")]
     pub attributes: Cow<'a, RawValue>,
     pub factors: Vec<FactorShape<'a>>,
@@ -188,7 +188,7 @@ pub struct SessionShape<'a> {
     pub version: u64,
     /// Included only after the session has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ended_at: Option<AsText<Moment>>,
+    pub ended_at: Option<AsText<Timestamp>>,
     /// Included only if the session was revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
@@ -223,7 +223,7 @@ impl<'a> SessionShape<'a> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct FactorShape<'a> {
     pub method: Cow<'a, str>,
-    pub at: AsText<Moment>,
+    pub at: AsText<Timestamp>,
 }
 
 impl<'a> FactorShape<'a> {
@@ -243,7 +243,7 @@ pub struct RevokedShape<'a> {
     /// that replaced this one, the session from which the user logged this one out, or the staff
     /// member's session that this one ended with.
     pub by: String,
-    pub at: AsText<Moment>,
+    pub at: AsText<Timestamp>,
     /// The index of the log entry.
     pub index: LogIndex,
 }
@@ -260,7 +260,7 @@ pub(crate) fn status_name(status: &SessionStatus) -> &'static str {
     }
 }
 
-pub(super) fn ended_at(status: &SessionStatus) -> Option<Moment> {
+pub(super) fn ended_at(status: &SessionStatus) -> Option<Timestamp> {
     match status {
         SessionStatus::Active => None,
         SessionStatus::Expired(deadline) => Some(deadline.at),
@@ -331,8 +331,8 @@ mod tests {
         let (session, token) = (session(), SessionToken::from_bytes([7; 32]));
         let minted = Minted {
             jwt: "e30.e30.AA".into(),
-            issued_at: Moment(0),
-            expires_at: Moment(300_000),
+            issued_at: Timestamp(0),
+            expires_at: Timestamp(300_000),
             kid: "k".into(),
             version: 1,
         };
@@ -373,7 +373,7 @@ mod tests {
     fn an_ended_session_says_when_and_why() {
         let ended = |cause| {
             SessionStatus::Ended(Ending {
-                at: Moment(9_000),
+                at: Timestamp(9_000),
                 index: 42,
                 cause,
             })
@@ -412,7 +412,7 @@ mod tests {
         );
         assert_eq!(
             said(&SessionStatus::Expired(SessionDeadline {
-                at: Moment(9_000),
+                at: Timestamp(9_000),
                 idle: false
             })),
             (json!("expired"), at, None)

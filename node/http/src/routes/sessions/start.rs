@@ -14,7 +14,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{ContentType, ETAG, LOCATION};
 use bytes::Bytes;
 use curfew_crypto::tokens::SessionToken;
-use curfew_model::domain::{Moment, SessionStatus};
+use curfew_model::domain::{SessionStatus, Timestamp};
 use curfew_service::credential::SessionCredential;
 use curfew_service::error::Problem;
 use curfew_service::find::FoundSession;
@@ -60,7 +60,7 @@ impl WriteRequest for StartSession {
             let credential = SessionCredential::token(&token)?;
             let said = NewResponse {
                 credential: &credential.name(),
-                until: Moment(u64::MAX),
+                until: Timestamp(u64::MAX),
                 session,
                 minted: minted.as_ref(),
                 body: &without_token,

@@ -74,7 +74,7 @@ impl StoreReport {
                 .map(|(number, _)| *number)
                 .take(DATABASES_MAX)
                 .collect(),
-            reading_again: state.walk().is_some()
+            reading_again: state.reindex().is_some()
                 || state.store_of(application).is_some_and(|it| it.is_moving()),
             summary: format!(
                 "{application}: {}, {} with a user{plain}",

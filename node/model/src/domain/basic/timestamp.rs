@@ -8,13 +8,13 @@ use std::str::FromStr;
 
 /// A moment of cluster time: milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct Moment(pub u64);
+pub struct Timestamp(pub u64);
 
 /// The last moment that can be written, 9999-12-30T22:00:00.000Z. `jiff` keeps the rest of the year
 /// 9999 free for time zone offsets. Later moments are written as this one.
 const LAST_MS: u64 = 253_402_207_200_000;
 
-impl Moment {
+impl Timestamp {
     /// Adds `ms` milliseconds, up to the last moment that can be written.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
@@ -43,15 +43,15 @@ impl Moment {
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = i64::try_from(self.0.min(LAST_MS)).expect("bounded by the last moment");
-        let stamp = jiff::Timestamp::from_millisecond(ms).expect("bounded by the last moment");
+        let ms = i64::try_from(self.0.min(LAST_MS)).expect("bounded by the last timestamp");
+        let stamp = jiff::Timestamp::from_millisecond(ms).expect("bounded by the last timestamp");
         write!(f, "{stamp:.3}")
     }
 }
 
-impl FromStr for Moment {
+impl FromStr for Timestamp {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
@@ -61,14 +61,14 @@ impl FromStr for Moment {
     }
 }
 
-impl fmt::Debug for Moment {
+impl fmt::Debug for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
 /// How many bits of a stamp hold its moment. Every moment that can be written fits.
-const MOMENT_BITS: u32 = 48;
+const TIMESTAMP_BITS: u32 = 48;
 
 /// Cluster time, and how often the leader had seen it set back when it stamped the entry.
 ///
@@ -80,7 +80,7 @@ pub struct Stamp {
     /// How often cluster time had been set back, as far as the leader had applied the log.
     pub recoveries: u16,
     /// Cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
 }
 
 impl Stamp {
@@ -89,16 +89,16 @@ impl Stamp {
     pub fn to_bits(self) -> u64 {
         // `plus_ms` caps the moment at the last one that can be written, so that it fits.
         let at = self.at.plus_ms(0).0;
-        (u64::from(self.recoveries) << MOMENT_BITS) | at
+        (u64::from(self.recoveries) << TIMESTAMP_BITS) | at
     }
 
     /// Reverses [`to_bits`](Self::to_bits).
     #[must_use]
     pub fn from_bits(bits: u64) -> Self {
-        let recoveries = u16::try_from(bits >> MOMENT_BITS).expect("16 bits are left");
+        let recoveries = u16::try_from(bits >> TIMESTAMP_BITS).expect("16 bits are left");
         Self {
             recoveries,
-            at: Moment(bits & ((1 << MOMENT_BITS) - 1)),
+            at: Timestamp(bits & ((1 << TIMESTAMP_BITS) - 1)),
         }
     }
 }
@@ -109,30 +109,30 @@ mod tests {
 
     #[test]
     fn moment_is_written_as_rfc3339_with_milliseconds() {
-        let moment = Moment(1_767_261_600_000);
+        let moment = Timestamp(1_767_261_600_000);
         assert_eq!(moment.to_string(), "2026-01-01T10:00:00.000Z");
         assert_eq!(
-            Moment::from_rfc3339("2026-01-01T12:00:00.000+02:00"),
+            Timestamp::from_rfc3339("2026-01-01T12:00:00.000+02:00"),
             Some(moment)
         );
         assert_eq!(
-            Moment::from_rfc3339(&Moment(u64::MAX).to_string()),
-            Some(Moment(LAST_MS))
+            Timestamp::from_rfc3339(&Timestamp(u64::MAX).to_string()),
+            Some(Timestamp(LAST_MS))
         );
         assert_eq!(
-            Moment::from_rfc3339("1969-07-20T00:00:00Z"),
-            Some(Moment(0))
+            Timestamp::from_rfc3339("1969-07-20T00:00:00Z"),
+            Some(Timestamp(0))
         );
         assert_eq!(
-            Moment::from_rfc3339("9999-12-31T23:59:59Z"),
-            Some(Moment(LAST_MS))
+            Timestamp::from_rfc3339("9999-12-31T23:59:59Z"),
+            Some(Timestamp(LAST_MS))
         );
-        assert_eq!(Moment::from_rfc3339("yesterday"), None);
+        assert_eq!(Timestamp::from_rfc3339("yesterday"), None);
     }
 
     #[test]
     fn stamp_survives_the_trip_through_one_number() {
-        let last = Moment(u64::MAX).plus_ms(0);
+        let last = Timestamp(u64::MAX).plus_ms(0);
         for stamp in [
             Stamp::default(),
             Stamp {
@@ -141,7 +141,7 @@ mod tests {
             },
             Stamp {
                 recoveries: 1,
-                at: Moment(1_767_261_600_000),
+                at: Timestamp(1_767_261_600_000),
             },
         ] {
             assert_eq!(Stamp::from_bits(stamp.to_bits()), stamp);
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(
             Stamp {
                 recoveries: 0,
-                at: Moment(77)
+                at: Timestamp(77)
             }
             .to_bits(),
             77
@@ -158,7 +158,7 @@ mod tests {
             Stamp::from_bits(
                 Stamp {
                     recoveries: 3,
-                    at: Moment(u64::MAX)
+                    at: Timestamp(u64::MAX)
                 }
                 .to_bits()
             ),

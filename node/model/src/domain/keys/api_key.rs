@@ -1,7 +1,7 @@
 //! API keys: the credentials of callers.
 
 use crate::domain::basic::ids::public_id;
-use crate::domain::{LogIndex, Moment, SecretHash};
+use crate::domain::{LogIndex, SecretHash, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of every API key's id.
@@ -38,13 +38,13 @@ pub struct ApiKey {
     /// The hash of the previous secret, while that secret is still accepted.
     pub previous: Option<PreviousApiKey>,
     /// When it was created.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// When the secret was last replaced; `None`: never.
-    pub rotated_at: Option<Moment>,
+    pub rotated_at: Option<Timestamp>,
     /// From when the API key is refused; `None`: it does not expire.
-    pub expires_at: Option<Moment>,
+    pub expires_at: Option<Timestamp>,
     /// When it was last used, accurate to about a minute.
-    pub last_used_at: Option<Moment>,
+    pub last_used_at: Option<Timestamp>,
     /// The name of the API key that created it.
     pub created_by: String,
 }
@@ -69,9 +69,9 @@ pub enum ApiKeyStatus {
     /// The key is accepted.
     Good,
     /// The key expired at this moment.
-    Expired(Moment),
+    Expired(Timestamp),
     /// The key was replaced, and was accepted until this moment.
-    Replaced(Moment),
+    Replaced(Timestamp),
 }
 
 impl ApiKey {
@@ -98,7 +98,7 @@ impl ApiKey {
     /// Whether the secret with this hash is accepted at `now`. The hash may be the current or the
     /// previous one of this API key.
     #[must_use]
-    pub fn status(&self, hash: &SecretHash, now: Moment) -> ApiKeyStatus {
+    pub fn status(&self, hash: &SecretHash, now: Timestamp) -> ApiKeyStatus {
         if let Some(at) = self.expires_at.filter(|at| now >= *at) {
             return ApiKeyStatus::Expired(at);
         }
@@ -112,7 +112,7 @@ impl ApiKey {
 
     /// Until when the previous key is accepted; `None` if it is not accepted at `now`.
     #[must_use]
-    pub fn overlap_until(&self, now: Moment) -> Option<Moment> {
+    pub fn overlap_until(&self, now: Timestamp) -> Option<Timestamp> {
         self.previous
             .as_ref()
             .map(|previous| previous.until)
@@ -126,5 +126,5 @@ pub struct PreviousApiKey {
     /// Its hash.
     pub hash: SecretHash,
     /// Until when it is accepted.
-    pub until: Moment,
+    pub until: Timestamp,
 }

@@ -4,7 +4,7 @@
 //! certificate in their chain. A client that trusts only one of the CAs can therefore connect,
 //! regardless of which CA is signing.
 
-use crate::domain::{Moment, SealedSecret};
+use crate::domain::{SealedSecret, Timestamp};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,9 @@ pub type CaFingerprint = [u8; 32];
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Validity {
     /// When the certificate becomes valid.
-    pub from: Option<Moment>,
+    pub from: Option<Timestamp>,
     /// When the certificate expires.
-    pub until: Option<Moment>,
+    pub until: Option<Timestamp>,
 }
 
 /// One CA.
@@ -30,9 +30,9 @@ pub struct Ca {
     /// Its self-signed certificate.
     pub pem: String,
     /// When it was made.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// When its certificate expires.
-    pub expires_at: Moment,
+    pub expires_at: Timestamp,
     /// Its private key, in PKCS #8.
     pub key: SealedSecret,
     /// The id of the first cluster secret that has encrypted the key. A rewrap does not change it.

@@ -1,7 +1,7 @@
 //! Invitations, which allow a new node to join the cluster.
 
 use crate::domain::basic::ids::public_id;
-use crate::domain::{LogIndex, Moment, SecretHash, StoreUuid};
+use crate::domain::{LogIndex, SecretHash, StoreUuid, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of every invitation's id.
@@ -33,9 +33,9 @@ pub struct Invitation {
     /// request.
     pub used_by: Vec<StoreUuid>,
     /// When it was created.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// From when no new node may join with it.
-    pub expires_at: Moment,
+    pub expires_at: Timestamp,
     /// The name of the API key that created it.
     pub created_by: String,
 }
@@ -43,7 +43,7 @@ pub struct Invitation {
 impl Invitation {
     /// Why the node with this data directory may not join at `now`; `None` if it may.
     #[must_use]
-    pub fn refusal(&self, store_uuid: StoreUuid, now: Moment) -> Option<InvitationRefusal> {
+    pub fn refusal(&self, store_uuid: StoreUuid, now: Timestamp) -> Option<InvitationRefusal> {
         if self.used_by.contains(&store_uuid) {
             None
         } else if now >= self.expires_at {

@@ -1,7 +1,7 @@
 //! The replicated signing keys. Public keys are stored in plaintext, and private keys are
 //! encrypted.
 
-use crate::domain::Moment;
+use crate::domain::Timestamp;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
@@ -136,17 +136,17 @@ pub struct SigningKeyRecord {
     /// Its state.
     pub state: SigningKeyState,
     /// When it was made.
-    pub created_at: Moment,
+    pub created_at: Timestamp,
     /// When it started to sign.
-    pub signs_from: Option<Moment>,
+    pub signs_from: Option<Timestamp>,
     /// When it stopped signing.
-    pub signed_until: Option<Moment>,
+    pub signed_until: Option<Timestamp>,
     /// From when its last JWT has expired for every verifier. The key need not be published after
     /// that. Set when it stops signing.
-    pub unpublished_at: Option<Moment>,
+    pub unpublished_at: Option<Timestamp>,
     /// From when its last JWT cannot be exchanged any more. The key has no use after that. Set when
     /// it stops signing.
-    pub retires_at: Option<Moment>,
+    pub retires_at: Option<Timestamp>,
     /// The longest lifetime of a JWT that it signed, seconds.
     pub max_jwt_ttl_seconds: u64,
     /// The public key. ES256: the uncompressed point (65 bytes: 4, x, y). EdDSA: the 32 bytes of

@@ -1,7 +1,7 @@
 //! The policy in force, and wider bounds of earlier policies that a node or a verifier may still
 //! rely on.
 
-use crate::domain::{Moment, Policy};
+use crate::domain::{Policy, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct PolicyInForce {
     /// Counts the changes, starting at 1.
     pub version: u64,
     /// From when this policy is in force.
-    pub since: Moment,
+    pub since: Timestamp,
     /// The settings.
     pub policy: Arc<Policy>,
     /// Wider bounds of earlier policies that a node or a verifier may still rely on.
@@ -30,7 +30,7 @@ pub struct PolicyInForce {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Lingering {
     /// Until when it counts, by cluster time.
-    pub until: Moment,
+    pub until: Timestamp,
     /// The tolerance on `exp` that a verifier may still grant, seconds; 0 if this entry is not
     /// about the leeway.
     pub leeway_seconds: u64,
@@ -44,7 +44,7 @@ impl Default for PolicyInForce {
     fn default() -> Self {
         Self {
             version: 0,
-            ..Self::first(Policy::default(), Moment(0))
+            ..Self::first(Policy::default(), Timestamp(0))
         }
     }
 }
@@ -52,7 +52,7 @@ impl Default for PolicyInForce {
 impl PolicyInForce {
     /// The policy that a cluster is formed with.
     #[must_use]
-    pub fn first(policy: Policy, since: Moment) -> Self {
+    pub fn first(policy: Policy, since: Timestamp) -> Self {
         Self {
             version: 1,
             since,
@@ -68,7 +68,7 @@ impl PolicyInForce {
     /// - A verifier may grant the wider leeway to an earlier JWT until that JWT has expired. No JWT
     ///   that is valid at `at` has a longer lifetime than `longest_jwt_seconds`.
     #[must_use]
-    pub fn replaced_by(&self, policy: Policy, at: Moment, longest_jwt_seconds: u64) -> Self {
+    pub fn replaced_by(&self, policy: Policy, at: Timestamp, longest_jwt_seconds: u64) -> Self {
         let old = &self.policy;
         let mut lingering: Vec<Lingering> = self
             .lingering
@@ -106,14 +106,14 @@ impl PolicyInForce {
 
     /// The largest `max_staleness`, in milliseconds, that a node or verifier may apply at `now`.
     #[must_use]
-    pub fn max_staleness_ms(&self, now: Moment) -> u64 {
+    pub fn max_staleness_ms(&self, now: Timestamp) -> u64 {
         self.lingering_staleness_ms(now)
             .max(self.policy.max_staleness_ms)
     }
 
     /// The same for earlier policies only; 0 if none of them counts.
     #[must_use]
-    pub fn lingering_staleness_ms(&self, now: Moment) -> u64 {
+    pub fn lingering_staleness_ms(&self, now: Timestamp) -> u64 {
         self.lingering_at(now)
             .map(|it| it.max_staleness_ms)
             .max()
@@ -122,7 +122,7 @@ impl PolicyInForce {
 
     /// The largest leeway, in seconds, that a verifier may grant a JWT at `now`.
     #[must_use]
-    pub fn leeway_seconds(&self, now: Moment) -> u64 {
+    pub fn leeway_seconds(&self, now: Timestamp) -> u64 {
         self.lingering_at(now)
             .map(|it| it.leeway_seconds)
             .fold(self.policy.leeway_seconds, u64::max)
@@ -132,7 +132,7 @@ impl PolicyInForce {
     /// no verifier can accept a JWT that it covers. `longest_jwt_seconds` is the longest lifetime
     /// of a JWT that may be valid at `now`.
     #[must_use]
-    pub fn retention_ms(&self, now: Moment, longest_jwt_seconds: u64) -> u64 {
+    pub fn retention_ms(&self, now: Timestamp, longest_jwt_seconds: u64) -> u64 {
         retention_ms(
             longest_jwt_seconds,
             self.leeway_seconds(now),
@@ -140,7 +140,7 @@ impl PolicyInForce {
         )
     }
 
-    fn lingering_at(&self, now: Moment) -> impl Iterator<Item = &Lingering> {
+    fn lingering_at(&self, now: Timestamp) -> impl Iterator<Item = &Lingering> {
         self.lingering.iter().filter(move |it| now < it.until)
     }
 }
@@ -202,29 +202,29 @@ mod tests {
 
     #[test]
     fn lowered_bound_lingers_until_its_promises_expire() {
-        let wide = PolicyInForce::first(policy(300, 30, 10_000), Moment(0));
-        let narrow = wide.replaced_by(policy(300, 5, 2_000), Moment(1_000_000), 300);
-        assert_eq!((narrow.version, narrow.since), (2, Moment(1_000_000)));
-        let staleness = |ms: u64| narrow.max_staleness_ms(Moment(1_000_000 + ms));
+        let wide = PolicyInForce::first(policy(300, 30, 10_000), Timestamp(0));
+        let narrow = wide.replaced_by(policy(300, 5, 2_000), Timestamp(1_000_000), 300);
+        assert_eq!((narrow.version, narrow.since), (2, Timestamp(1_000_000)));
+        let staleness = |ms: u64| narrow.max_staleness_ms(Timestamp(1_000_000 + ms));
         assert_eq!(
             (staleness(0), staleness(19_999), staleness(20_000)),
             (10_000, 10_000, 2_000)
         );
-        let leeway = |ms: u64| narrow.leeway_seconds(Moment(1_000_000 + ms));
+        let leeway = |ms: u64| narrow.leeway_seconds(Timestamp(1_000_000 + ms));
         assert_eq!((leeway(0), leeway(349_999), leeway(350_000)), (30, 30, 5));
         assert_eq!(
-            narrow.retention_ms(Moment(1_000_000), 3_600),
+            narrow.retention_ms(Timestamp(1_000_000), 3_600),
             3_600_000 + 30_000 + 10_000 + 10_000
         );
-        assert_eq!(narrow.retention_ms(Moment(2_000_000), 300), 317_000);
+        assert_eq!(narrow.retention_ms(Timestamp(2_000_000), 300), 317_000);
     }
 
     #[test]
     fn a_raised_bound_leaves_nothing_behind() {
-        let narrow = PolicyInForce::first(policy(300, 5, 2_000), Moment(0));
+        let narrow = PolicyInForce::first(policy(300, 5, 2_000), Timestamp(0));
         assert_eq!(
             narrow
-                .replaced_by(policy(300, 30, 10_000), Moment(1), 300)
+                .replaced_by(policy(300, 30, 10_000), Timestamp(1), 300)
                 .lingering,
             []
         );
@@ -256,9 +256,9 @@ mod tests {
         /// can rely on it.
         #[test]
         fn no_bound_is_dropped_while_relied_on(changes in changes(), asked_ms in 0u64..8_000_000) {
-            let mut in_force = PolicyInForce::first(policy(300, 5, 2_000), Moment(0));
+            let mut in_force = PolicyInForce::first(policy(300, 5, 2_000), Timestamp(0));
             // Each policy with the time span in which it was in force.
-            let mut history = vec![(in_force.policy.clone(), Moment(0), Moment(u64::MAX))];
+            let mut history = vec![(in_force.policy.clone(), Timestamp(0), Timestamp(u64::MAX))];
             let mut longest = 300;
             for change in changes {
                 let at = in_force.since.plus_ms(change.after_ms);
@@ -269,10 +269,10 @@ mod tests {
                 in_force = in_force.replaced_by(next, at, longest);
                 longest = longest.max(change.jwt_ttl_seconds);
                 history.last_mut().expect("there is a first").2 = at;
-                history.push((in_force.policy.clone(), at, Moment(u64::MAX)));
+                history.push((in_force.policy.clone(), at, Timestamp(u64::MAX)));
                 prop_assert!(in_force.lingering.len() <= LINGERING_MAX);
             }
-            let now = Moment(asked_ms);
+            let now = Timestamp(asked_ms);
             for (policy, _, until) in &history {
                 let ended = until.0.min(asked_ms);
                 if ended + policy.max_staleness_ms > asked_ms {

@@ -1,6 +1,6 @@
 //! Calculates the lifetime of a stored session.
 
-use crate::domain::{Moment, Policy};
+use crate::domain::{Policy, Timestamp};
 
 /// Lifetimes below this are exact, milliseconds.
 const EXACT_BELOW_MS: u64 = 60_000;
@@ -82,7 +82,7 @@ impl StoredLifetime {
 
     /// Whether a session with this expiry needs no renewal at `now`.
     #[must_use]
-    pub fn is_kept_by(self, expires_at: Moment, now: Moment) -> bool {
+    pub fn is_kept_by(self, expires_at: Timestamp, now: Timestamp) -> bool {
         self.stored_ms > self.asked_ms
             && now.plus_ms(self.asked_ms) <= expires_at
             && expires_at <= now.plus_ms(self.stored_ms.saturating_add(CLOCK_TOLERANCE_MS))
@@ -91,7 +91,7 @@ impl StoredLifetime {
     /// How long a session with this expiry lives at `now` by the count of the application,
     /// milliseconds.
     #[must_use]
-    pub fn left_ms(self, expires_at: Moment, now: Moment) -> u64 {
+    pub fn left_ms(self, expires_at: Timestamp, now: Timestamp) -> u64 {
         expires_at
             .ms_since(now)
             .saturating_sub(self.stored_ms - self.asked_ms)
@@ -123,7 +123,7 @@ mod tests {
             let most = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
             prop_assert!(lifetime.stored_ms <= most);
             prop_assert_eq!((lifetime.asked_ms, lifetime.is_cut), (asked_ms.min(most), asked_ms > most));
-            let (start, now) = (Moment(1_000), Moment(1_000 + later_ms % asked_ms));
+            let (start, now) = (Timestamp(1_000), Timestamp(1_000 + later_ms % asked_ms));
             let expires_at = start.plus_ms(lifetime.stored_ms);
             if lifetime.is_kept_by(expires_at, now) {
                 prop_assert!(expires_at >= now.plus_ms(lifetime.asked_ms));
@@ -143,7 +143,7 @@ mod tests {
             }
         }
         let lifetime = StoredLifetime::new(&policy, Some(86_400_000), true);
-        let expires_at = Moment(0).plus_ms(lifetime.stored_ms);
-        assert_eq!(lifetime.left_ms(expires_at, Moment(0)), 86_400_000);
+        let expires_at = Timestamp(0).plus_ms(lifetime.stored_ms);
+        assert_eq!(lifetime.left_ms(expires_at, Timestamp(0)), 86_400_000);
     }
 }

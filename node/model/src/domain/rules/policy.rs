@@ -265,7 +265,7 @@ impl Default for AcrTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Moment;
+    use crate::domain::Timestamp;
 
     #[test]
     fn level_needs_every_method_of_a_set() {
@@ -275,7 +275,7 @@ mod tests {
                 .iter()
                 .map(|m| Factor {
                     method: (*m).to_owned(),
-                    at: Moment(0),
+                    at: Timestamp(0),
                 })
                 .collect::<Vec<_>>()
         };

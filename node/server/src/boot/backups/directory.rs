@@ -1,11 +1,11 @@
 //! The scheduled backups in a directory or a bucket: their names, their age, and which ones to delete.
 
 use super::files::{BackupFiles, NewBackup};
-use super::parts::{self, PartEnds};
+use super::parts::{self, RevocationLogEnds};
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
 use curfew_backup::{BackupError, BackupHeader};
-use curfew_model::domain::{ClusterId, Moment, NodeId, Position};
+use curfew_model::domain::{ClusterId, NodeId, Position, Timestamp};
 use rustix::fs::{Access, access};
 use std::collections::BTreeSet;
 use std::fs;
@@ -74,7 +74,7 @@ struct Scheduled {
 /// A file that may belong to this cluster, with the result of reading its header.
 type Candidate = (Scheduled, Result<BackupHeader, BackupError>);
 
-fn name(node: NodeId, at: Moment) -> String {
+fn name(node: NodeId, at: Timestamp) -> String {
     let time: String = at
         .to_string()
         .chars()
@@ -125,7 +125,7 @@ impl BackupDirectory {
 
     /// Begins a backup. If a node of another cluster has the same id, and makes a backup in the same
     /// second, the name has a later second.
-    pub(super) fn create(&self, mut at: Moment) -> io::Result<(PathBuf, NewBackup)> {
+    pub(super) fn create(&self, mut at: Timestamp) -> io::Result<(PathBuf, NewBackup)> {
         let taken = self.scheduled(ENDING)?;
         for _ in 0..NAMES_TRIED_MAX {
             let path = self.path.join(name(self.node, at));
@@ -243,7 +243,11 @@ impl BackupDirectory {
     }
 
     /// Whether parts are missing between a backup and a later part.
-    pub(super) fn has_gap_after(&self, backup: Position, ends: &mut PartEnds) -> io::Result<bool> {
+    pub(super) fn has_gap_after(
+        &self,
+        backup: Position,
+        ends: &mut RevocationLogEnds,
+    ) -> io::Result<bool> {
         let parts = parts::after(parts::list(&self.files, &self.path)?, backup);
         ends.keep_only(&parts);
         Ok(parts::join(&parts, backup.index, |part| ends.read(&self.files, part)).is_err())
@@ -312,7 +316,7 @@ mod tests {
     use curfew_model::domain::LogIndex;
     use std::time::Duration;
 
-    const AT: Moment = Moment(1_767_261_600_123);
+    const AT: Timestamp = Timestamp(1_767_261_600_123);
     const NOW: u64 = 1_800_000_000;
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
     /// Node 2 has left the cluster.

@@ -2,7 +2,7 @@
 //! destination is unavailable.
 
 use curfew_backup::{EndedStep, ExistingApiKey, ExportedPolicy};
-use curfew_model::domain::{LogIndex, Moment, Position};
+use curfew_model::domain::{LogIndex, Position, Timestamp};
 use std::collections::VecDeque;
 
 /// A part ends with this many bytes, because each change writes all of it again.
@@ -19,7 +19,7 @@ const QUIET_STEPS: u32 = 2;
 pub(super) struct Draft {
     pub(super) after: Position,
     pub(super) index: LogIndex,
-    pub(super) until: Moment,
+    pub(super) until: Timestamp,
     pub(super) lines: Vec<u8>,
     steps: u32,
 }
@@ -40,7 +40,7 @@ impl Drafts {
         // The beginning is the name, so the next part must begin later.
         let continues = |it: &Draft| it.index == after.index && (it.after == after || !is_full(it));
         if !self.waiting.back().is_some_and(continues) {
-            let (index, until) = (after.index, Moment(0));
+            let (index, until) = (after.index, Timestamp(0));
             self.waiting.push_back(Draft {
                 after,
                 index,
@@ -112,7 +112,7 @@ mod tests {
         let export = ExportPart {
             after: at(index - 1),
             position: at(index),
-            until: AsText(Moment(index)),
+            until: AsText(Timestamp(index)),
             revocations: revocation.into_iter().collect(),
             sessions: Vec::new(),
             early_ends: Some(Vec::new()),
@@ -153,7 +153,7 @@ mod tests {
         let draft = drafts.oldest().unwrap();
         assert_eq!(
             (draft.until, draft.lines.split(|it| *it == b'\n').count()),
-            (Moment(6), 3)
+            (Timestamp(6), 3)
         );
         assert_eq!(store(&mut drafts), [(0, 6)]);
     }

@@ -15,7 +15,7 @@ const ENDING: &str = ".ended";
 
 /// A part, as its name describes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct PartFile {
+pub(crate) struct RevocationLogFile {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) after: LogIndex,
@@ -24,7 +24,7 @@ pub(crate) struct PartFile {
     pub(crate) path: PathBuf,
 }
 
-impl PartFile {
+impl RevocationLogFile {
     /// Also deletes what a killed node has left of a newer version.
     pub(super) fn remove(&self, files: &BackupFiles) -> io::Result<()> {
         if !crate::bucket::is_s3(&self.path) {
@@ -34,16 +34,16 @@ impl PartFile {
     }
 }
 
-pub(super) fn path(place: &Path, node: NodeId, after: Position) -> PathBuf {
+pub(super) fn path(destination: &Path, node: NodeId, after: Position) -> PathBuf {
     let Position { cluster, index } = after;
-    place
+    destination
         .join(FOLDER)
         .join(format!("{cluster}-{node}-{index:020}{ENDING}"))
 }
 
 /// The parts of all clusters and nodes.
-pub(crate) fn list(files: &BackupFiles, place: &Path) -> io::Result<Vec<PartFile>> {
-    let folder = place.join(FOLDER);
+pub(crate) fn list(files: &BackupFiles, destination: &Path) -> io::Result<Vec<RevocationLogFile>> {
+    let folder = destination.join(FOLDER);
     let names = match files.list(&folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed?,
@@ -51,7 +51,7 @@ pub(crate) fn list(files: &BackupFiles, place: &Path) -> io::Result<Vec<PartFile
     let parse = |(name, _): (String, u64)| {
         let (cluster, rest) = name.strip_suffix(ENDING)?.split_once('-')?;
         let (node, after) = rest.split_once('-')?;
-        Some(PartFile {
+        Some(RevocationLogFile {
             cluster: cluster.parse().ok()?,
             node: node.parse().ok()?,
             after: after.parse().ok()?,
@@ -71,7 +71,7 @@ pub(crate) fn list(files: &BackupFiles, place: &Path) -> io::Result<Vec<PartFile
 }
 
 /// The parts that may reach beyond a backup, by their beginning.
-pub(crate) fn after(mut parts: Vec<PartFile>, backup: Position) -> Vec<PartFile> {
+pub(crate) fn after(mut parts: Vec<RevocationLogFile>, backup: Position) -> Vec<RevocationLogFile> {
     parts.retain(|it| {
         it.cluster == backup.cluster && it.next_after.is_none_or(|next| next > backup.index)
     });
@@ -86,9 +86,9 @@ pub(crate) struct Gap(pub(crate) LogIndex, pub(crate) LogIndex);
 /// Returns how far the parts of [`after`] reach from an index. `read` gives the end of a part, or
 /// `None` if it cannot be read.
 pub(crate) fn join(
-    parts: &[PartFile],
+    parts: &[RevocationLogFile],
     from: LogIndex,
-    mut read: impl FnMut(&PartFile) -> Option<LogIndex>,
+    mut read: impl FnMut(&RevocationLogFile) -> Option<LogIndex>,
 ) -> Result<LogIndex, Gap> {
     parts
         .iter()
@@ -100,15 +100,19 @@ pub(crate) fn join(
 
 /// Remembers where finished parts end, because each header costs a request.
 #[derive(Default)]
-pub(super) struct PartEnds(HashMap<PathBuf, LogIndex>);
+pub(super) struct RevocationLogEnds(HashMap<PathBuf, LogIndex>);
 
-impl PartEnds {
-    pub(super) fn keep_only(&mut self, parts: &[PartFile]) {
+impl RevocationLogEnds {
+    pub(super) fn keep_only(&mut self, parts: &[RevocationLogFile]) {
         let known = parts.iter().filter_map(|it| self.0.remove_entry(&it.path));
         self.0 = known.collect();
     }
 
-    pub(super) fn read(&mut self, files: &BackupFiles, part: &PartFile) -> Option<LogIndex> {
+    pub(super) fn read(
+        &mut self,
+        files: &BackupFiles,
+        part: &RevocationLogFile,
+    ) -> Option<LogIndex> {
         if let Some(end) = self.0.get(&part.path) {
             return Some(*end);
         }
@@ -143,19 +147,19 @@ mod tests {
             nodes in prop::collection::vec(prop::collection::vec((0..3_u64, 1..6_u64), 0..6), 1..4),
             backup in 0..20_u64,
         ) {
-            let place = tempfile::tempdir().unwrap();
-            fs::create_dir(place.path().join(FOLDER)).unwrap();
+            let destination = tempfile::tempdir().unwrap();
+            fs::create_dir(destination.path().join(FOLDER)).unwrap();
             let mut ranges = HashMap::new();
             for (node, lengths) in (1..).zip(nodes) {
                 let mut end = 0;
                 for (pause, length) in lengths {
-                    let file = path(place.path(), node, at(end + pause));
+                    let file = path(destination.path(), node, at(end + pause));
                     fs::write(&file, "").unwrap();
                     ranges.insert(file, (end + pause, end + pause + length));
                     end += pause + length;
                 }
             }
-            let parts = after(list(&BackupFiles::default(), place.path()).unwrap(), at(backup));
+            let parts = after(list(&BackupFiles::default(), destination.path()).unwrap(), at(backup));
             let joined = join(&parts, backup, |part| Some(ranges[&part.path].1));
 
             let last = ranges.values().map(|it| it.1).fold(backup, u64::max);

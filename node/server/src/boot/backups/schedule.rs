@@ -4,15 +4,15 @@
 use super::blocking::{run_blocking, shorten};
 use super::directory::{BackupDirectory, Former, check_backup_directory, is_due};
 use super::files::BackupFiles;
-use super::parts::PartEnds;
-use super::writer::PartWriter;
+use super::parts::RevocationLogEnds;
+use super::writer::RevocationLogWriter;
 use crate::bucket::is_s3;
 use crate::config::{BackupSettings, Config};
 use curfew_backup::{self as backup, BackupHeader, BackupKey, Content, Protection};
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_http::{begin_backup, note_backup};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
 use curfew_store::read_snapshot;
 use std::os::unix::fs::MetadataExt as _;
@@ -36,20 +36,25 @@ const FIRST_PART_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, ring: Arc<SecretRing>, config: Config) {
-    let Some(place) = config.backup.directory.clone() else {
+    let Some(destination) = config.backup.directory.clone() else {
         return;
     };
     while cluster.view().read().cluster().is_none() {
         wait::sleep(Duration::from_millis(100)).await;
     }
     let settings = config.backup;
-    let writer = PartWriter::new(cluster.clone(), ring.clone(), settings.s3(), place.clone());
+    let writer = RevocationLogWriter::new(
+        cluster.clone(),
+        ring.clone(),
+        settings.s3(),
+        destination.clone(),
+    );
     let data_dir = config.node.data_dir;
     let schedule = Schedule {
         cluster,
         ring,
         settings,
-        place,
+        destination,
         data_dir,
         writer,
         last_made: Mutex::default(),
@@ -69,9 +74,9 @@ struct Schedule {
     cluster: Cluster,
     ring: Arc<SecretRing>,
     settings: BackupSettings,
-    place: PathBuf,
+    destination: PathBuf,
     data_dir: PathBuf,
-    writer: PartWriter,
+    writer: RevocationLogWriter,
     last_made: Mutex<Option<(PathBuf, u64)>>,
 }
 
@@ -86,17 +91,17 @@ struct Look {
 impl Schedule {
     async fn run(&self) {
         let every = self.settings.every.seconds();
-        let usual = match is_s3(&self.place) {
+        let usual = match is_s3(&self.destination) {
             true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(every)),
             false => CHECK_INTERVAL,
         };
         self.cluster
             .note_backups(|backups| backups.every_seconds = Some(every));
-        let (mut said, mut pause, mut ends) = (None, Duration::ZERO, PartEnds::default());
+        let (mut said, mut pause, mut ends) = (None, Duration::ZERO, RevocationLogEnds::default());
         loop {
             let made = self.make_if_needed(&mut ends).await;
             let failure = made.as_ref().err().map(|why| shorten(why));
-            let now = Moment(self.cluster.clock().wall_ms());
+            let now = Timestamp(self.cluster.clock().wall_ms());
             self.cluster.note_backups(|backups| {
                 (backups.failed_at, backups.failure) =
                     (failure.as_ref().map(|_| now), failure.clone());
@@ -125,10 +130,10 @@ impl Schedule {
     }
 
     /// Returns whether it has made a backup out of turn.
-    async fn make_if_needed(&self, ends: &mut PartEnds) -> Result<bool, String> {
+    async fn make_if_needed(&self, ends: &mut RevocationLogEnds) -> Result<bool, String> {
         let directory = BackupDirectory {
             files: BackupFiles::new(self.settings.s3()),
-            path: self.place.clone(),
+            path: self.destination.clone(),
             node: self.cluster.node_id(),
             writes_parts: self.settings.revocations,
             last_made: self.last_made().clone(),
@@ -137,10 +142,10 @@ impl Schedule {
         let look = self.look(directory.clone(), now, ends).await?;
         let written = look.newest.as_ref().map(|it| it.0);
         self.cluster.note_backups(|backups| {
-            backups.last_at = backups.last_at.max(written.map(|it| Moment(it * 1_000)));
+            backups.last_at = backups.last_at.max(written.map(|it| Timestamp(it * 1_000)));
         });
         self.cluster
-            .with_provision(|it| it.backs_up_to_own_disk = look.is_on_own_disk);
+            .with_readiness(|it| it.backs_up_to_own_disk = look.is_on_own_disk);
         self.writer.note(|it| it.has_gap = look.has_gap);
 
         let is_due = is_due(written, now, self.settings.every.seconds());
@@ -167,7 +172,7 @@ impl Schedule {
         &self,
         mut directory: BackupDirectory,
         now: u64,
-        ends: &mut PartEnds,
+        ends: &mut RevocationLogEnds,
     ) -> Result<Look, String> {
         let (settings, data_dir) = (self.settings.clone(), self.data_dir.clone());
         let cluster = self

@@ -11,9 +11,9 @@ use curfew_backup::{self as backup, BackupHeader, BackupKey, Protection};
 use curfew_consensus::raft::{Cluster, PartsStatus};
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_http::{NoStep, StepCursor, next_step};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_state::STAMP_AGE_MAX_MS;
 use std::io;
 use std::path::PathBuf;
@@ -31,11 +31,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the search for earlier parts may take.
 const RESUME_MAX: Duration = Duration::from_secs(10);
 
-pub(super) struct PartWriter {
+pub(super) struct RevocationLogWriter {
     cluster: Cluster,
     ring: Arc<SecretRing>,
     s3: S3Settings,
-    place: PathBuf,
+    destination: PathBuf,
     drafts: Mutex<Drafts>,
     has_drafts: Notify,
     /// Whether the stored revocation log may have a gap once the drafts are stored.
@@ -46,18 +46,18 @@ pub(super) struct PartWriter {
     pub(super) wants_backup: AtomicBool,
 }
 
-impl PartWriter {
+impl RevocationLogWriter {
     pub(super) fn new(
         cluster: Cluster,
         ring: Arc<SecretRing>,
         s3: S3Settings,
-        place: PathBuf,
+        destination: PathBuf,
     ) -> Self {
         Self {
             cluster,
             ring,
             s3,
-            place,
+            destination,
             drafts: Mutex::default(),
             has_drafts: Notify::new(),
             was_interrupted: AtomicBool::new(true),
@@ -72,7 +72,7 @@ impl PartWriter {
             until,
             ..PartsStatus::default()
         };
-        self.cluster.with_provision(|it| it.parts = Some(status));
+        self.cluster.with_readiness(|it| it.parts = Some(status));
         tokio::join!(self.read_steps(), self.store_drafts());
     }
 
@@ -125,10 +125,10 @@ impl PartWriter {
 
     /// Where the parts of any node end.
     async fn end_of_stored_parts(&self) -> Option<StepCursor> {
-        let (files, place) = (BackupFiles::new(self.s3.clone()), self.place.clone());
+        let (files, destination) = (BackupFiles::new(self.s3.clone()), self.destination.clone());
         let cluster = self.cluster.cluster_id()?;
         let furthest = run_blocking(move || {
-            let mut last = parts::list(&files, &place)?;
+            let mut last = parts::list(&files, &destination)?;
             last.retain(|it| it.cluster == cluster && it.next_after.is_none());
             let headers = last.iter().filter_map(|it| files.header(&it.path).ok());
             Ok(headers.max_by_key(|it| (it.index, it.at)))
@@ -137,7 +137,7 @@ impl PartWriter {
         Some(StepCursor {
             position: header.position(),
             until: header.at,
-            last_at: Moment(header.at.0.saturating_sub(STAMP_AGE_MAX_MS)),
+            last_at: Timestamp(header.at.0.saturating_sub(STAMP_AGE_MAX_MS)),
         })
     }
 
@@ -166,13 +166,14 @@ impl PartWriter {
             let Some(draft) = self.drafts().oldest() else {
                 return Ok(());
             };
-            let path = parts::path(&self.place, self.cluster.node_id(), draft.after);
+            let path = parts::path(&self.destination, self.cluster.node_id(), draft.after);
             let (files, ring) = (files.clone(), self.ring.clone());
             let stored =
                 run_blocking(move || files.put(&path, encrypt(&draft, &ring)?).map(|()| draft))
                     .await;
-            let stored = stored
-                .map_err(|why| format!("{} cannot be written: {why}", self.place.display()))?;
+            let stored = stored.map_err(|why| {
+                format!("{} cannot be written: {why}", self.destination.display())
+            })?;
             self.note(|it| it.until = stored.until);
             if !self.drafts().note_stored(&stored) {
                 return Ok(());
@@ -182,7 +183,7 @@ impl PartWriter {
 
     pub(super) fn note<T: Default>(&self, change: impl FnOnce(&mut PartsStatus) -> T) -> T {
         self.cluster
-            .with_provision(|it| it.parts.as_mut().map(change))
+            .with_readiness(|it| it.parts.as_mut().map(change))
             .unwrap_or_default()
     }
 
@@ -202,7 +203,7 @@ fn encrypt(draft: &Draft, ring: &SecretRing) -> io::Result<Vec<u8>> {
         content_bytes: draft.lines.len() as u64,
         protection: Protection::by_secret(ring),
         // Each version of a file is encrypted with a unique key.
-        salt: dice::bytes(),
+        salt: random::bytes(),
     };
     let key = BackupKey::derive(&header, Some(ring), None).map_err(io::Error::other)?;
     let mut bytes = Vec::new();

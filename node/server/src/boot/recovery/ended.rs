@@ -4,15 +4,15 @@
 use super::other_clusters::end_by_other_cluster;
 use super::part::{Part, fingerprints};
 use crate::boot::backups::files::BackupFiles;
-use crate::boot::backups::parts::{self, Gap, PartFile};
+use crate::boot::backups::parts::{self, Gap, RevocationLogFile};
 use crate::boot::{BootError, secrets};
 use crate::config::NodeSecrets;
 use curfew_backup::{
     BackupError, BackupHeader, EndedStep, ExistingApiKey, ExportError, ExportLines, ExportPart,
     ExportedPolicy,
 };
-use curfew_model::codec::TICKETS_LEVEL;
-use curfew_model::domain::{AllScope, ApiKey, Fingerprint, LogIndex, Moment, RevocationScope};
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::domain::{AllScope, ApiKey, Fingerprint, LogIndex, RevocationScope, Timestamp};
 use curfew_state::State;
 use std::fs::File;
 use std::io::BufReader;
@@ -27,7 +27,7 @@ pub struct Exported {
     /// Whether the limits of all policies since the backup are known. If not, every session ends.
     pub has_all_policies: bool,
     /// What was acknowledged before this time is known.
-    pub until: Moment,
+    pub until: Timestamp,
     /// How many sessions of the backup stay active.
     pub kept: u64,
     /// How many of those have no user.
@@ -49,7 +49,7 @@ pub fn end_exported(
     state: &mut State,
     backup: &BackupHeader,
     path: &Path,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Exported, BootError> {
     let refuse = |why: String| BootError::Restore(format!("{} {why}", path.display()));
     let unusable = |error: ExportError| refuse(error.to_string());
@@ -98,7 +98,7 @@ pub fn end_by_parts(
     backup: &BackupHeader,
     (files, place): (&BackupFiles, &Path),
     found: &NodeSecrets,
-    now: Moment,
+    now: Timestamp,
 ) -> Result<Option<Exported>, BootError> {
     let refuse = |why: String| {
         let otherwise = "To restore without the sessions, name the file of one backup";
@@ -126,7 +126,7 @@ pub fn end_by_parts(
         }
     });
     let (Ok(reached) | Err(Gap(reached, _))) = joined;
-    let may_have_more = |part: &PartFile| match files.header(&part.path) {
+    let may_have_more = |part: &RevocationLogFile| match files.header(&part.path) {
         Ok(header) => header.index > reached,
         Err(_) => part.next_after.is_none_or(|next| next > reached),
     };
@@ -173,7 +173,7 @@ pub fn end_by_parts(
 struct Changes<'a> {
     state: &'a mut State,
     backup: LogIndex,
-    now: Moment,
+    now: Timestamp,
     active_before: u64,
     limits: Limits,
     /// Why the stored sessions that end before their time are not known.
@@ -182,10 +182,10 @@ struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    fn begin(state: &'a mut State, backup: LogIndex, now: Moment) -> Self {
+    fn begin(state: &'a mut State, backup: LogIndex, now: Timestamp) -> Self {
         let (active_before, limits) = (state.count_active_at(now), Limits::from_state(state));
         Self {
-            lacks_early_ends: (!state.has_level(TICKETS_LEVEL))
+            lacks_early_ends: (!state.has_level(SEQUENCE_IDS_LEVEL))
                 .then_some("the backup was made while a node ran an earlier release"),
             state,
             backup,
@@ -257,7 +257,7 @@ impl<'a> Changes<'a> {
             .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::of_api_key(key)));
     }
 
-    fn finish(self, until: Moment, mut warnings: Vec<String>) -> Exported {
+    fn finish(self, until: Timestamp, mut warnings: Vec<String>) -> Exported {
         self.limits.apply(self.state, until);
         let now = self.now.max(until);
         let (kept, stored) = (
@@ -325,7 +325,7 @@ impl Limits {
             .min();
     }
 
-    fn apply(&self, state: &mut State, until: Moment) {
+    fn apply(&self, state: &mut State, until: Timestamp) {
         if self.is_incomplete {
             state.end_revoked(
                 &RevocationScope::All(AllScope {
@@ -348,7 +348,7 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 
     fn backup(index: u64) -> BackupHeader {
-        let (at, release) = (Moment(1_767_261_600_000), "0.1.0".to_owned());
+        let (at, release) = (Timestamp(1_767_261_600_000), "0.1.0".to_owned());
         BackupHeader {
             after: None,
             made_with: None,
@@ -370,7 +370,7 @@ mod tests {
         let part = ExportPart {
             after: AsText(at(10)),
             position: AsText(at(20)),
-            until: AsText(Moment(1_767_261_700_000)),
+            until: AsText(Timestamp(1_767_261_700_000)),
             revocations: Vec::new(),
             sessions: Vec::new(),
             early_ends: Some(Vec::new()),
@@ -391,7 +391,7 @@ mod tests {
             &mut State::default(),
             &backup(backup_index),
             &path,
-            Moment(0),
+            Timestamp(0),
         )
         .map_err(|error| error.to_string())
     }
@@ -401,7 +401,7 @@ mod tests {
         for index in [10, 15, 20] {
             assert_eq!(
                 outcome(CLUSTER, index).unwrap().until,
-                Moment(1_767_261_700_000)
+                Timestamp(1_767_261_700_000)
             );
         }
         assert!(

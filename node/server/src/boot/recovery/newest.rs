@@ -26,10 +26,10 @@ pub struct NewestBackups {
 /// old one that was started by mistake: two have written in turns, or another one was restored more often.
 pub fn newest_backups(
     files: &BackupFiles,
-    place: &Path,
+    destination: &Path,
     has_passphrase: bool,
 ) -> Result<NewestBackups, BootError> {
-    let refuse = |why: String| BootError::Restore(format!("{} {why}", place.display()));
+    let refuse = |why: String| BootError::Restore(format!("{} {why}", destination.display()));
     let unreadable = |error: io::Error| match error.kind() {
         io::ErrorKind::PermissionDenied => refuse(format!(
             "cannot be read: {error}; run the command with sudo"
@@ -37,8 +37,8 @@ pub fn newest_backups(
         _ => refuse(format!("cannot be read: {error}")),
     };
     let (mut found, mut notes) = (Vec::<(BackupHeader, PathBuf)>::new(), Vec::new());
-    for (name, _) in files.list(place).map_err(unreadable)? {
-        let path = place.join(&name);
+    for (name, _) in files.list(destination).map_err(unreadable)? {
+        let path = destination.join(&name);
         let is_named_backup = path.extension().is_some_and(|it| it == "backup");
         if path.extension().is_some_and(|it| it == "part") || path.exists() && !path.is_file() {
             continue;
@@ -61,7 +61,7 @@ pub fn newest_backups(
     }
     found.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
 
-    let mut last_parts = parts::list(files, place).map_err(unreadable)?;
+    let mut last_parts = parts::list(files, destination).map_err(unreadable)?;
     last_parts.retain(|part| part.next_after.is_none());
     let of_parts = last_parts
         .iter()
@@ -81,7 +81,7 @@ pub fn newest_backups(
         .iter()
         .find(|it| it.index / INDEX_GAP > index / INDEX_GAP);
     if later.is_some() || found.iter().any(|(it, _)| overlaps(it)) {
-        let mut why = choose_a_cluster(&found, place);
+        let mut why = choose_a_cluster(&found, destination);
         if let Some(BackupHeader { cluster: lost, .. }) =
             later.filter(|later| found.iter().all(|(it, _)| it.cluster != later.cluster))
         {
@@ -102,7 +102,7 @@ pub fn newest_backups(
                 header.cluster,
                 header.at,
                 path.display(),
-                place.display()
+                destination.display()
             ));
         }
     }
@@ -117,12 +117,12 @@ pub fn newest_backups(
 }
 
 /// `found` has the backups with the highest index first.
-fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], place: &Path) -> String {
+fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], destination: &Path) -> String {
     let mut seen = BTreeSet::new();
     let newest = found.iter().filter(|(it, _)| seen.insert(it.cluster));
     let choices = newest.map(|(BackupHeader { cluster, index, at, .. }, path)| {
-        let (path, place) = (path.display(), place.display());
-        format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {place}")
+        let (path, destination) = (path.display(), destination.display());
+        format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {destination}")
     });
     format!(
         "has files of several clusters, and an old one may have been started again. Choose one: the cluster that your applications have last used. A restore or a recovery raises the index:{}",

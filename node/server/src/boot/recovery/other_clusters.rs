@@ -5,21 +5,21 @@
 
 use super::part::Part;
 use crate::boot::backups::files::BackupFiles;
-use crate::boot::backups::parts::PartFile;
+use crate::boot::backups::parts::RevocationLogFile;
 use curfew_backup::EndedStep;
 use curfew_crypto::secret::SecretRing;
-use curfew_model::domain::{ApiKey, Moment};
+use curfew_model::domain::{ApiKey, Timestamp};
 use curfew_state::State;
 use std::collections::BTreeSet;
 
 /// Ends the sessions that the parts of one other cluster name. Returns warnings for the operator.
 pub(super) fn end_by_other_cluster(
     state: &mut State,
-    (files, parts): (&BackupFiles, &[PartFile]),
+    (files, parts): (&BackupFiles, &[RevocationLogFile]),
     ring: Option<&SecretRing>,
-    now: Moment,
+    now: Timestamp,
 ) -> Vec<String> {
-    let Some(PartFile { cluster, .. }) = parts.first() else {
+    let Some(RevocationLogFile { cluster, .. }) = parts.first() else {
         return Vec::new();
     };
     let active_before = state.count_active_at(now);
@@ -59,7 +59,7 @@ pub(super) fn end_by_other_cluster(
 }
 
 fn may_have_ended(part: &Part, key: &ApiKey) -> bool {
-    let is_older = |at: Moment| at <= part.header.at;
+    let is_older = |at: Timestamp| at <= part.header.at;
     is_older(key.created_at) && part.lacks(key)
         || is_older(key.rotated_at.unwrap_or(key.created_at)) && part.has_another_secret_for(key)
 }

@@ -1,7 +1,7 @@
 //! Reads one revocation log file for a restore.
 
 use crate::boot::backups::files::BackupFiles;
-use crate::boot::backups::parts::PartFile;
+use crate::boot::backups::parts::RevocationLogFile;
 use curfew_backup::{BackupError, BackupHeader, Content, EndedStep, ExistingApiKey};
 use curfew_crypto::secret::SecretRing;
 use curfew_model::domain::{ApiKey, ApiKeyId, Fingerprint, LogIndex};
@@ -19,7 +19,7 @@ pub(super) struct Part {
 impl Part {
     pub(super) fn read(
         files: &BackupFiles,
-        file: &PartFile,
+        file: &RevocationLogFile,
         ring: Option<&SecretRing>,
     ) -> Result<Self, BackupError> {
         let (mut content, mut lines) =

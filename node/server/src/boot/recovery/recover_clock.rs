@@ -11,10 +11,10 @@ use curfew_consensus::raft::{Cluster, RecoveryBlocked};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens;
 use curfew_model::command::{Command, Outcome, RecoverClock, Refusal};
-use curfew_model::domain::{CommandId, Moment};
+use curfew_model::domain::{CommandId, Timestamp};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_platform::clock::{STEP_MS, WALL_FLOOR_MS};
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl RecoverClockRequest {
     pub fn leave(data_dir: &Path, wanted: ClockRequest, wall_ms: u64) -> io::Result<Self> {
         let request = Self {
             data_dir: data_dir.to_owned(),
-            id: dice::nonce(),
+            id: random::nonce(),
             wanted,
             wall_ms,
         };
@@ -281,7 +281,7 @@ impl ClockRequests {
     /// obviously wrong.
     fn check(&self, request: &RecoverClockRequest) -> Result<(), String> {
         let wall_ms = self.cluster.clock().wall_ms();
-        let (left, wall) = (Moment(request.wall_ms), Moment(wall_ms));
+        let (left, wall) = (Timestamp(request.wall_ms), Timestamp(wall_ms));
         if wall_ms.saturating_add(STEP_MS) < request.wall_ms
             || wall_ms.saturating_sub(request.wall_ms) > REQUEST_LIFE_MS
         {
@@ -311,11 +311,11 @@ impl ClockRequests {
             }
             Ok(away_ms) => away_ms,
             Err(hindrance) => {
-                self.tried = Some((request.clone(), dice::command_id()));
+                self.tried = Some((request.clone(), random::command_id()));
                 return Err(hindrance);
             }
         };
-        let wall = Moment(self.cluster.clock().wall_ms());
+        let wall = Timestamp(self.cluster.clock().wall_ms());
         tracing::warn!(
             target: LOG_TARGET,
             by = "operator",
@@ -334,7 +334,7 @@ impl ClockRequests {
             .as_ref()
             .filter(|(wanted, _)| wanted == request)
             .map(|(_, id)| *id);
-        let to = Moment(self.cluster.clock().wall_ms());
+        let to = Timestamp(self.cluster.clock().wall_ms());
         let (last_at, policy) = {
             let state = self.cluster.view().read();
             (state.last_at(), state.policy().clone())
@@ -346,11 +346,11 @@ impl ClockRequests {
             };
         }
         self.cluster.members_agree_with_this_wall()?;
-        let id = id.unwrap_or_else(dice::command_id);
+        let id = id.unwrap_or_else(random::command_id);
         self.tried = Some((request.clone(), id));
         let keyring = {
             let ring = self.ring.clone();
-            let nonces = [dice::bytes(), dice::bytes()];
+            let nonces = [random::bytes(), random::bytes()];
             match tokio::task::spawn_blocking(move || {
                 tokens::first_keyring(&ring, to, &policy, nonces)
             })
@@ -365,7 +365,7 @@ impl ClockRequests {
             }
         };
         // Read the clock again: generating the keys took a while.
-        let to = Moment(self.cluster.clock().wall_ms());
+        let to = Timestamp(self.cluster.clock().wall_ms());
         match self
             .cluster
             .propose(id, Command::RecoverClock(RecoverClock { to, keyring }))
@@ -393,7 +393,7 @@ impl ClockRequests {
     }
 }
 
-fn nothing_to_repair(last_at: Moment, wall: Moment) -> RecoveryBlocked {
+fn nothing_to_repair(last_at: Timestamp, wall: Timestamp) -> RecoveryBlocked {
     let ahead = format!(
         "the cluster's last log entry ({last_at}) is not more than {} s ahead of this clock ({wall})",
         STEP_MS / 1000
@@ -403,7 +403,7 @@ fn nothing_to_repair(last_at: Moment, wall: Moment) -> RecoveryBlocked {
     ))
 }
 
-fn done_at(to: Moment) -> String {
+fn done_at(to: Timestamp) -> String {
     format!(
         "cluster time was set back to {to}; every session has ended, and every earlier signing key is withdrawn"
     )

@@ -14,8 +14,8 @@ use crate::boot::settings::store_settings;
 use crate::config::Config;
 use curfew_consensus::raft::{self, RecoveryRefusal, Survivor};
 use curfew_model::command::PeriodicTask;
-use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId};
-use curfew_platform::dice;
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
+use curfew_platform::random;
 use curfew_state::Census;
 use curfew_store::{
     LogPos, OpenError, SetAside, Store, belongs_to_cluster, check_owner, is_in_use,
@@ -103,7 +103,7 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
             "contains no cluster data; use --data-dir or --config to specify the data directory of the surviving node",
         ));
     }
-    let opened = Store::open(&store_settings(config), dice::store_uuid())?;
+    let opened = Store::open(&store_settings(config), random::store_uuid())?;
     let survivor = match plan.before {
         Some(index) => {
             raft::recover_before(&opened, index, plan.accepts_resurrection).map_err(refused)?
@@ -185,7 +185,7 @@ pub fn recover_quorum(
             before: Some(_), ..
         } => {
             let stamps = dropped.iter().filter_map(|entry| entry.time(&state));
-            KeptState::Applied(stamps.fold(state.last_at(), Moment::max))
+            KeptState::Applied(stamps.fold(state.last_at(), Timestamp::max))
         }
     };
     let origin = Origin {

@@ -8,7 +8,7 @@ use curfew_consensus::raft::Cluster;
 use curfew_model::command::{Command, ResetRoot};
 use curfew_model::domain::SecretHash;
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -121,7 +121,7 @@ async fn take_up(cluster: &Cluster, data_dir: &Path) -> Result<(), String> {
         root_key: request.key,
     });
     cluster
-        .propose(dice::command_id(), reset)
+        .propose(random::command_id(), reset)
         .await
         .map_err(|error| error.to_string())?;
     request.fulfilled().map_err(|error| {

@@ -8,9 +8,9 @@ use curfew_backup::{Backup, BackupHeader, BackupKey};
 use curfew_consensus::raft::{self, Advertised};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{SigningKeys, first_keyring};
-use curfew_model::domain::{AuditRecord, Ca, ClusterId, Moment, Owner};
+use curfew_model::domain::{AuditRecord, Ca, ClusterId, Owner, Timestamp};
 use curfew_platform::clock::{Clock, WALL_FLOOR_MS};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::rewrap::{self, EncryptedCount};
 use curfew_state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
 use curfew_store::{
@@ -63,12 +63,12 @@ pub enum KeptState {
     Nothing,
     /// The sessions that an export of the revocations has not ended. The export reaches until this
     /// time.
-    Sessions(Moment),
+    Sessions(Timestamp),
     /// All sessions and the signing keys, also those that were revoked or withdrawn since.
     Everything,
     /// All sessions and the signing keys. The state lacks only entries that no member has applied. The
     /// old cluster had reached this time.
-    Applied(Moment),
+    Applied(Timestamp),
 }
 
 /// Checks that a store can be created in the data directory of these settings. Changes nothing.
@@ -115,8 +115,8 @@ pub(crate) fn begin_cluster(
     kept: KeptState,
     prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<Restored, BootError> {
-    let now = Moment(Clock::system().wall_ms());
-    if now < Moment(WALL_FLOOR_MS) {
+    let now = Timestamp(Clock::system().wall_ms());
+    if now < Timestamp(WALL_FLOOR_MS) {
         return Err(BootError::Restore(format!(
             "the clock of this machine shows {now}, before this release was built: set it right first"
         )));
@@ -125,7 +125,7 @@ pub(crate) fn begin_cluster(
     check_cluster_settings(config, &state)?;
     can_sign(&found, &state, kept)?;
 
-    let (cluster, store_uuid) = (dice::cluster_id(), dice::store_uuid());
+    let (cluster, store_uuid) = (random::cluster_id(), random::store_uuid());
     let new = NewStore::begin(&store_settings(config), store_uuid)?;
     let unwritable = |error| {
         BootError::Restore(format!(
@@ -136,7 +136,14 @@ pub(crate) fn begin_cluster(
     prepare(new.path()).map_err(unwritable)?;
     new.replace(&origin.replaces)?;
     let (ring, root_key) = secrets::open(config, found, new.path(), false)?;
-    let keyring = || first_keyring(&ring, now, state.policy(), [dice::bytes(), dice::bytes()]);
+    let keyring = || {
+        first_keyring(
+            &ring,
+            now,
+            state.policy(),
+            [random::bytes(), random::bytes()],
+        )
+    };
     let (now, old_sessions) = match kept {
         KeptState::Nothing => (now, OldSessions::End(keyring())),
         // If this clock is slow, sessions that have expired must not become active again.
@@ -220,7 +227,7 @@ fn keep_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
 }
 
 /// The entry in the audit log of the new cluster.
-fn record(origin: &Origin, kept: KeptState, now: Moment) -> AuditRecord {
+fn record(origin: &Origin, kept: KeptState, now: Timestamp) -> AuditRecord {
     let sessions = match kept {
         KeptState::Nothing => "every session has ended".to_owned(),
         KeptState::Sessions(until) => {

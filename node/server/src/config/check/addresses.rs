@@ -189,12 +189,12 @@ impl ConfigCheck<'_> {
                 format!("other nodes cannot connect to {address}: set an address of this machine"),
             );
         }
-        let (listen, told) = (config.peer_listen(), config.peer_address());
-        if listen.0.ip().is_unspecified() && told == listen.into() {
+        let (listen, reported) = (config.peer_listen(), config.peer_address());
+        if listen.0.ip().is_unspecified() && reported == listen.into() {
             self.refuse("peer.advertise", format!("must be set when peer.listen is {listen}: the other nodes need an address of this machine"));
         }
-        if listen.is_loopback() && !told.is_loopback() {
-            self.refuse("peer.listen", format!("{listen} is loopback, but the other nodes connect to {told}: remove or correct peer.listen"));
+        if listen.is_loopback() && !reported.is_loopback() {
+            self.refuse("peer.listen", format!("{listen} is loopback, but the other nodes connect to {reported}: remove or correct peer.listen"));
         }
         let others = config
             .cluster
@@ -209,12 +209,12 @@ impl ConfigCheck<'_> {
             .map(|address| ("cluster.join", address));
         if let Some((key, other)) = others
             .chain(joined)
-            .find(|(_, other)| other.is_loopback() != told.is_loopback())
+            .find(|(_, other)| other.is_loopback() != reported.is_loopback())
         {
-            let (near, far) = if told.is_loopback() {
-                (&told, other)
+            let (near, far) = if reported.is_loopback() {
+                (&reported, other)
             } else {
-                (other, &told)
+                (other, &reported)
             };
             self.refuse(key, format!("{near} is loopback, and {far} is not: a node on another machine cannot reach {near}"));
         }

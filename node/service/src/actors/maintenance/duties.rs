@@ -11,7 +11,7 @@ use curfew_model::command::{
     RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
 };
 use curfew_platform::clock::wait::Deadline;
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_telemetry::names;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +106,7 @@ pub(crate) async fn round(
             };
             let expires = matches!(command, Command::Expire(_));
             let slow = Deadline::after(SLOW);
-            let done = proposer.propose(dice::command_id(), command).await?;
+            let done = proposer.propose(random::command_id(), command).await?;
             max = next_max(max, slow.has_passed()).max(least);
             match done.outcome {
                 Outcome::Count(0) => break,
@@ -152,7 +152,11 @@ async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), D
         force: false,
         next: made.next,
     });
-    match proposer.propose(dice::command_id(), command).await?.outcome {
+    match proposer
+        .propose(random::command_id(), command)
+        .await?
+        .outcome
+    {
         Outcome::Done(()) => {
             metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
             tracing::info!(target: LOG_TARGET, signs, "the signing key was rotated");

@@ -11,8 +11,8 @@ use super::shared::ActorContext;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
 use curfew_model::command::Command;
-use curfew_model::domain::{LogIndex, Moment};
-use curfew_platform::dice;
+use curfew_model::domain::{LogIndex, Timestamp};
+use curfew_platform::random;
 use duties::{DutyBacklog, DutyError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ const PAUSE_ROUNDS_MAX: u32 = 16;
 /// A session was seen.
 pub(super) struct NoteSeen {
     pub(super) rev: LogIndex,
-    pub(super) at: Moment,
+    pub(super) at: Timestamp,
     /// Receives the result when the last-seen time is committed or has failed.
     pub(super) reply: Option<TouchReply>,
     pub(super) posted: Posted,
@@ -41,9 +41,9 @@ impl Message for NoteSeen {
 }
 
 /// Starts a round now.
-pub(super) struct KeeperRound;
+pub(super) struct MaintenanceRound;
 
-impl Message for KeeperRound {
+impl Message for MaintenanceRound {
     type Result = ();
 }
 
@@ -123,9 +123,10 @@ impl Maintenance {
         let sent = self
             .shared
             .proposer
-            .propose(dice::command_id(), Command::Touch(batch.command()));
-        let then =
-            |ending, keeper: &mut Self, ctx: &mut Context<Self>| keeper.touched(batch, ending, ctx);
+            .propose(random::command_id(), Command::Touch(batch.command()));
+        let then = |ending, maintenance: &mut Self, ctx: &mut Context<Self>| {
+            maintenance.touched(batch, ending, ctx)
+        };
         ctx.spawn(sent.into_actor(self).map(then));
     }
 
@@ -171,10 +172,10 @@ impl Maintenance {
         let sent = self
             .shared
             .proposer
-            .propose(dice::command_id(), Command::NoteApiKeys(batch.clone()));
+            .propose(random::command_id(), Command::NoteApiKeys(batch.clone()));
         let then =
-            |ending: Result<Done, ProposeError>, keeper: &mut Self, _: &mut Context<Self>| {
-                keeper.noting = false;
+            |ending: Result<Done, ProposeError>, maintenance: &mut Self, _: &mut Context<Self>| {
+                maintenance.noting = false;
                 if let Err(error) = ending {
                     tracing::debug!(
                         target: LOG_TARGET,
@@ -182,7 +183,7 @@ impl Maintenance {
                         api_keys = batch.used.len(),
                         "last-used times of API keys were not written; the node will try again"
                     );
-                    keeper.shared.uses.put_back(batch);
+                    maintenance.shared.uses.put_back(batch);
                 }
             };
         ctx.spawn(sent.into_actor(self).map(then));
@@ -199,7 +200,7 @@ impl Maintenance {
         ctx.spawn(
             written
                 .into_actor(self)
-                .map(|_, keeper, _| keeper.auditing = false),
+                .map(|_, maintenance, _| maintenance.auditing = false),
         );
     }
 
@@ -210,22 +211,22 @@ impl Maintenance {
         let duty =
             async move { duties::round(&*shared.proposer, &shared.ring, before, disabled).await };
         let then = |ending: Result<DutyBacklog, DutyError>,
-                    keeper: &mut Self,
+                    maintenance: &mut Self,
                     ctx: &mut Context<Self>| {
-            keeper.on_duty = false;
+            maintenance.on_duty = false;
             match ending {
                 Ok(backlog) => {
-                    keeper.pause = Pause::default();
+                    maintenance.pause = Pause::default();
                     if backlog == DutyBacklog::Grows {
-                        keeper.go_on_duty(backlog, ctx);
+                        maintenance.go_on_duty(backlog, ctx);
                     }
                 }
                 Err(error) => {
-                    keeper.pause.failed();
+                    maintenance.pause.failed();
                     tracing::debug!(
                         target: LOG_TARGET,
                         %error,
-                        rounds = keeper.pause.left,
+                        rounds = maintenance.pause.left,
                         "the leader's periodic maintenance failed and will be retried after a pause"
                     );
                 }
@@ -279,10 +280,10 @@ impl Handler<NoteSeen> for Maintenance {
     }
 }
 
-impl Handler<KeeperRound> for Maintenance {
+impl Handler<MaintenanceRound> for Maintenance {
     type Result = ();
 
-    fn handle(&mut self, KeeperRound: KeeperRound, ctx: &mut Self::Context) {
+    fn handle(&mut self, MaintenanceRound: MaintenanceRound, ctx: &mut Self::Context) {
         self.round(ctx);
     }
 }

@@ -2,7 +2,7 @@
 
 use curfew_consensus::propose::ProposeError;
 use curfew_model::command::Touch;
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
@@ -21,13 +21,13 @@ pub(crate) struct TouchesFull(pub(crate) Option<TouchReply>);
 /// The pending last-seen times.
 #[derive(Default)]
 pub(crate) struct Touches {
-    seen: BTreeMap<LogIndex, Moment>,
+    seen: BTreeMap<LogIndex, Timestamp>,
     waiting: BTreeMap<LogIndex, Vec<TouchReply>>,
 }
 
 /// The last-seen times for one log entry.
 pub(crate) struct TouchBatch {
-    seen: Vec<(LogIndex, Moment)>,
+    seen: Vec<(LogIndex, Timestamp)>,
     waiting: Vec<TouchReply>,
 }
 
@@ -37,7 +37,7 @@ impl Touches {
     pub(super) fn note(
         &mut self,
         rev: LogIndex,
-        at: Moment,
+        at: Timestamp,
         reply: Option<TouchReply>,
     ) -> Result<(), TouchesFull> {
         if self.seen.len() >= PENDING_MAX && !self.seen.contains_key(&rev) {
@@ -116,12 +116,12 @@ mod tests {
     fn repeated_touch_keeps_only_the_last_time() {
         let mut touches = Touches::default();
         for at in [5, 9, 7] {
-            touches.note(1, Moment(at), None).unwrap();
+            touches.note(1, Timestamp(at), None).unwrap();
         }
-        touches.note(2, Moment(6), None).unwrap();
+        touches.note(2, Timestamp(6), None).unwrap();
         assert_eq!(
             touches.batch().unwrap().command().seen,
-            [(1, Moment(9)), (2, Moment(6))]
+            [(1, Timestamp(9)), (2, Timestamp(6))]
         );
         assert!(touches.batch().is_none());
     }
@@ -131,17 +131,17 @@ mod tests {
         let mut touches = Touches::default();
         let last = PER_ENTRY_MAX as u64 + 5;
         for rev in 1..last {
-            touches.note(rev, Moment(1), None).unwrap();
+            touches.note(rev, Timestamp(1), None).unwrap();
         }
         let (reply, mut ending) = oneshot::channel();
-        touches.note(last, Moment(2), Some(reply)).unwrap();
+        touches.note(last, Timestamp(2), Some(reply)).unwrap();
         assert!(touches.urgent());
         let batch = touches.batch().unwrap();
         assert_eq!(
             (batch.len(), touches.len(), touches.urgent()),
             (PER_ENTRY_MAX, 5, false)
         );
-        assert_eq!(batch.command().seen.last(), Some(&(last, Moment(2))));
+        assert_eq!(batch.command().seen.last(), Some(&(last, Timestamp(2))));
         batch.ended(Err(NotDone::NoLeader.into()), &mut touches);
         assert_eq!(ending.try_recv(), Ok(Err(NotDone::NoLeader.into())));
         assert_eq!(
@@ -155,9 +155,13 @@ mod tests {
     fn full_set_accepts_only_known_sessions() {
         let mut touches = Touches::default();
         for rev in 0..PENDING_MAX as u64 {
-            touches.note(rev, Moment(1), None).unwrap();
+            touches.note(rev, Timestamp(1), None).unwrap();
         }
-        assert!(touches.note(PENDING_MAX as u64, Moment(2), None).is_err());
-        assert!(touches.note(0, Moment(2), None).is_ok());
+        assert!(
+            touches
+                .note(PENDING_MAX as u64, Timestamp(2), None)
+                .is_err()
+        );
+        assert!(touches.note(0, Timestamp(2), None).is_ok());
     }
 }

@@ -1,8 +1,8 @@
 //! Tests of key rotation by the leader: at the right time, and only once.
 
 use super::*;
-use crate::actors::keeper::duties;
 use crate::actors::keys::successor;
+use crate::actors::maintenance::duties;
 use curfew_model::command::{RotateSigningKey, WithdrawSigningKey};
 use curfew_model::domain::{Keyring, SigningKeyState};
 
@@ -16,7 +16,7 @@ impl House {
     }
 
     /// Runs one round of the leader's duties.
-    async fn keeper_duties(&self) {
+    async fn maintenance_duties(&self) {
         duties::round(
             &Shortcut(self.proposer.clone()),
             &self.ring,
@@ -36,18 +36,18 @@ async fn only_the_leader_rotates_when_due() {
     let first = house.keyring();
     house.pass(30 * DAY_MS - 1);
     house.lead();
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert_eq!(house.keyring().generation, 1);
     house.pass(1);
     *house.proposer.leads.lock().unwrap() = false;
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert_eq!(
         house.keyring().generation,
         1,
         "a follower leaves it to the leader"
     );
     house.lead();
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     let second = house.keyring();
     assert_eq!((second.generation, second.keys.len()), (2, 3));
     assert_eq!(
@@ -77,7 +77,7 @@ async fn leader_unpublishes_a_key_without_valid_jwts() {
     house.lead();
     let unpublished = old.unpublished_at.expect("it has ceased to sign");
     house.pass(unpublished.ms_since(house.now()));
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert_eq!(
         house.keyring().get(&old.kid).map(|key| key.state),
         Some(SigningKeyState::Unpublished(()))
@@ -110,13 +110,13 @@ async fn private_key_is_deleted_after_its_last_use() {
             .is_empty()
     };
     house.pass(KEPT_MS - 1);
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert!(has_private(&old), "a node that is behind may still sign");
     house.pass(1);
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert!(!has_private(&old) && has_private(&next));
     let generation = house.keyring().generation;
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert_eq!(
         house.keyring().generation,
         generation,
@@ -148,7 +148,7 @@ async fn overtaken_leader_does_not_rotate_again() {
             next: others.next,
         }));
     house.lead();
-    house.keeper_duties().await;
+    house.maintenance_duties().await;
     assert!(
         house
             .proposer
@@ -207,7 +207,7 @@ async fn jwt_left_by_old_key_is_not_reused() {
     house.keys.store(Some(Arc::new(
         SigningKeys::open(&other, &house.ring).unwrap(),
     )));
-    house.actors.told(&[Event::SigningKeys]);
+    house.actors.reported(&[Event::SigningKeys]);
     house
         .actors
         .shared

@@ -14,7 +14,7 @@ use curfew_model::command::{
     Command, Event, Extend, Init, Outcome, Patch, Request, Revoke, Selector, Start, UserSelector,
 };
 use curfew_model::domain::{
-    ClusterId, CommandId, Idempotency, LogIndex, Moment, Policy, SecretHash, Session, SessionId,
+    ClusterId, CommandId, Idempotency, LogIndex, Policy, SecretHash, Session, SessionId, Timestamp,
     TokenHash,
 };
 use curfew_platform::clock::BootTime;
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
-const BEGINNING: Moment = Moment(1_767_261_600_000);
+const BEGINNING: Timestamp = Timestamp(1_767_261_600_000);
 const SETTINGS: ActorSettings = ActorSettings {
     workers: 3,
     live_max: 1_000,
@@ -42,7 +42,7 @@ const ONE_THREAD: ActorSettings = ActorSettings {
 /// A cluster of one node in memory. It applies each command as soon as `gate` lets it pass.
 struct InMemory {
     state: StateWriter,
-    now: Mutex<Moment>,
+    now: Mutex<Timestamp>,
     leads: Mutex<bool>,
     fails: Mutex<Option<ProposeError>>,
     /// Commands to apply before the next patch or rotation, as if another node had sent them.
@@ -66,7 +66,7 @@ impl InMemory {
                 drawn_at: at,
                 command,
                 idempotency: None,
-                ticket: None,
+                sequence_id: None,
             },
         );
         drop(state);
@@ -91,7 +91,7 @@ impl InMemory {
 
     fn tell(&self, events: &[Event]) {
         if let Some(actors) = &*self.actors.lock().unwrap() {
-            actors.told(events);
+            actors.reported(events);
         }
     }
 }
@@ -120,7 +120,7 @@ impl Proposer for Shortcut {
         .boxed()
     }
 
-    fn now(&self) -> Moment {
+    fn now(&self) -> Timestamp {
         *self.0.now.lock().unwrap()
     }
 
@@ -212,17 +212,17 @@ impl House {
         session
     }
 
-    fn pass(&self, ms: u64) -> Moment {
+    fn pass(&self, ms: u64) -> Timestamp {
         let mut now = self.proposer.now.lock().unwrap();
         *now = now.plus_ms(ms);
         *now
     }
 
-    fn now(&self) -> Moment {
+    fn now(&self) -> Timestamp {
         self.pass(0)
     }
 
-    fn at_present(&self, rev: LogIndex) -> Arc<Session> {
+    fn current_session(&self, rev: LogIndex) -> Arc<Session> {
         self.proposer
             .state
             .view()
@@ -484,7 +484,7 @@ async fn a_changed_record_gets_another_jwt() {
     let session = house.started();
     let first = house.jwt(&session).await.unwrap();
     house.actors.patch(&session, None, longer).await.unwrap();
-    let changed = house.at_present(session.rev);
+    let changed = house.current_session(session.rev);
     let second = house.jwt(&changed).await.unwrap();
     assert_eq!((first.version, second.version), (1, 2));
     house.pass(1_000);
@@ -493,7 +493,7 @@ async fn a_changed_record_gets_another_jwt() {
         .shared
         .proposer
         .propose(
-            curfew_platform::dice::command_id(),
+            curfew_platform::random::command_id(),
             Command::Extend(Extend {
                 session_id: session.id,
                 ttl_ms: 100_000_000,
@@ -501,7 +501,7 @@ async fn a_changed_record_gets_another_jwt() {
         )
         .await
         .unwrap();
-    let extended = house.at_present(session.rev);
+    let extended = house.current_session(session.rev);
     assert_ne!(
         house.jwt(&extended).await.unwrap().jwt,
         second.jwt,
@@ -525,7 +525,7 @@ async fn another_signer_gets_another_jwt() {
     )));
     let second = house.jwt(&session).await.unwrap();
     assert_ne!(first.kid, second.kid);
-    house.actors.told(&[Event::SigningKeys]);
+    house.actors.reported(&[Event::SigningKeys]);
     assert_ne!(
         house.jwt(&session).await.unwrap().jwt,
         second.jwt,
@@ -544,8 +544,8 @@ async fn setting_time_back_ends_all_actors() {
     let session = house.started();
     house.jwt(&session).await.unwrap();
     assert_eq!(house.actors.observe().live, 1);
-    let right = Moment(house.now().0 - 86_400_000);
-    house.actors.told(&[Event::ClockRecovered(right)]);
+    let right = Timestamp(house.now().0 - 86_400_000);
+    house.actors.reported(&[Event::ClockRecovered(right)]);
     assert_eq!(house.actors.observe().live, 0);
 }
 
@@ -565,7 +565,7 @@ async fn an_actor_ends_with_its_session() {
         .shared
         .proposer
         .propose(
-            curfew_platform::dice::command_id(),
+            curfew_platform::random::command_id(),
             Command::Revoke(revoke(Selector::SessionId(one.id))),
         )
         .await
@@ -580,7 +580,7 @@ async fn an_actor_ends_with_its_session() {
         .shared
         .proposer
         .propose(
-            curfew_platform::dice::command_id(),
+            curfew_platform::random::command_id(),
             Command::Revoke(revoke(Selector::User(user))),
         )
         .await
@@ -658,7 +658,7 @@ async fn changes_of_one_session_take_turns() {
         50,
         "none was computed in vain"
     );
-    let present = house.at_present(session.rev);
+    let present = house.current_session(session.rev);
     assert_eq!(
         (present.version, present.claims.clone()),
         (51, format!("{{\"a\":\"{}\"}}", "x".repeat(50)))
@@ -680,7 +680,7 @@ async fn overtaken_change_is_computed_again() {
     assert_eq!(
         (
             house.proposer.commands.borrow().len(),
-            house.at_present(session.rev).version
+            house.current_session(session.rev).version
         ),
         (2, 3)
     );
@@ -723,7 +723,7 @@ async fn changes_beyond_turns_max_are_refused() {
     );
     house.proposer.gate.add_permits(100);
     assert!(others.await.iter().all(Result::is_ok));
-    assert_eq!(house.at_present(session.rev).version, 66);
+    assert_eq!(house.current_session(session.rev).version, 66);
 }
 
 #[actix_rt::test]
@@ -762,7 +762,7 @@ async fn seen_sessions_are_reported_in_one_entry() {
     for session in &sessions {
         house.actors.seen(session, fresh).await.unwrap();
     }
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     assert_eq!(house.actors.observe().touches_pending, 0, "nothing was due");
     let due = house.pass(1);
     for session in sessions.iter().chain(&sessions) {
@@ -770,7 +770,7 @@ async fn seen_sessions_are_reported_in_one_entry() {
         house.actors.seen(session, due).await.unwrap();
         house.actors.seen(session, due.plus_ms(5)).await.unwrap();
     }
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     house.commands(|commands| !commands.is_empty()).await;
     assert_eq!(
         house.touches(),
@@ -779,7 +779,7 @@ async fn seen_sessions_are_reported_in_one_entry() {
             .map(|session| session.rev)
             .collect::<Vec<_>>()]
     );
-    let present = house.at_present(sessions[0].rev);
+    let present = house.current_session(sessions[0].rev);
     assert_eq!(present.last_seen_at, due);
 }
 
@@ -814,7 +814,7 @@ async fn near_idle_expiry_a_touch_is_committed_first() {
     );
 
     *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
-    let session = house.at_present(session.rev);
+    let session = house.current_session(session.rev);
     let near = house.pass(500_000);
     assert_eq!(
         house.actors.seen(&session, near).await,
@@ -840,16 +840,16 @@ async fn failed_touch_is_reported_later() {
     let due = house.pass(600_000);
     house.actors.seen(&session, due).await.unwrap();
     *house.proposer.fails.lock().unwrap() = Some(ProposeError::Unknown);
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     house.commands(|commands| commands.len() == 1).await;
     *house.proposer.fails.lock().unwrap() = None;
     // The maintenance actor may not have received the first result yet. Until it does, a round
     // sends nothing.
     while house.touches().len() < 2 {
-        house.actors.keeper_round().await;
+        house.actors.maintenance_round().await;
     }
     house.commands(|commands| commands.len() == 2).await;
-    assert_eq!(house.at_present(session.rev).last_seen_at, due);
+    assert_eq!(house.current_session(session.rev).last_seen_at, due);
 }
 
 #[actix_rt::test]
@@ -862,10 +862,10 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
         by: "app".into(),
     }));
     house.pass(86_400_000 * 3);
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     assert!(house.proposer.commands.borrow().is_empty());
     *house.proposer.leads.lock().unwrap() = true;
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     let is_trim = |command: &Command| matches!(command, Command::DeleteExpired(_));
     let commands = house
         .commands(|commands| commands.iter().any(is_trim))
@@ -892,7 +892,7 @@ async fn backlog_of_expired_sessions_needs_no_further_round() {
     }
     house.pass(86_400_000 * 3);
     *house.proposer.leads.lock().unwrap() = true;
-    house.actors.keeper_round().await;
+    house.actors.maintenance_round().await;
     let expired = |command: &Command| match command {
         Command::Expire(expire) => expire.due.len(),
         _ => 0,
@@ -902,14 +902,14 @@ async fn backlog_of_expired_sessions_needs_no_further_round() {
 }
 
 #[actix_rt::test]
-async fn keeper_pauses_after_failures() {
+async fn maintenance_pauses_after_failures() {
     let house = House::new();
     house.started();
     house.pass(86_400_000 * 3);
     *house.proposer.leads.lock().unwrap() = true;
     *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
     for _ in 0..40 {
-        house.actors.keeper_round().await;
+        house.actors.maintenance_round().await;
         // A round has ended when the next message is handled, because this cluster answers at once.
         house.actors.registry_round(house.now()).await;
     }

@@ -7,8 +7,8 @@ use crate::apply::Entry;
 use crate::bounds::ACTING_SESSIONS_MAX;
 use curfew_model::command::{Refusal, Start};
 use curfew_model::domain::{
-    ACTING_MS_MAX, Actor, Cause, Ending, LogIndex, Moment, Revoked, Session, SessionStatus,
-    StateLimit,
+    ACTING_MS_MAX, Actor, Cause, Ending, LogIndex, Revoked, Session, SessionStatus, StateLimit,
+    Timestamp,
 };
 use std::sync::Arc;
 
@@ -59,9 +59,9 @@ impl State {
     }
 
     /// When a session must expire at the latest, whatever extends it.
-    pub(crate) fn latest_expiry(&self, session: &Session) -> Moment {
+    pub(crate) fn latest_expiry(&self, session: &Session) -> Timestamp {
         let Some(actor) = &session.actor else {
-            return Moment(u64::MAX);
+            return Timestamp(u64::MAX);
         };
         let own = self.session_by_rev(actor.rev);
         let own = own.map_or(session.started_at, |own| own.expires_at);
@@ -96,8 +96,8 @@ impl State {
             .filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
             .collect();
         let reason = || Some(REASON.to_owned());
-        let told = active.iter().filter_map(|it| of_session(it, reason()));
-        self.tell_revoked(entry, told.collect());
+        let reported = active.iter().filter_map(|it| of_session(it, reason()));
+        self.tell_revoked(entry, reported.collect());
         for session in &active {
             let by = session.actor.as_ref().map(|actor| actor.session_id);
             let revoked = Revoked {

@@ -9,9 +9,9 @@ use crate::rows::{Cutoff, Reach};
 use crate::{REVOCATIONS_MAX, State};
 use curfew_model::command::{Event, LISTED_MAX, Refusal};
 use curfew_model::domain::{
-    AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
+    AllScope, Cause, Ending, Expired, Keyring, LogIndex, Revocation, RevocationEntry,
     RevocationScope, RevokedSession, Session, SessionDeadline, SessionId, SessionStatus,
-    SigningKeyRecord, SigningKeyScope, StateLimit,
+    SigningKeyRecord, SigningKeyScope, StateLimit, Timestamp,
 };
 use std::sync::Arc;
 
@@ -190,16 +190,18 @@ impl State {
     fn retain_revocations(&mut self, entry: Entry, revocations: Vec<Revocation>) {
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
-        let until = earlier.map_or(until, |told| told.until.max(until));
-        let earlier = earlier.map_or_else(Vec::new, |told| told.revocations.clone());
-        let told = Arc::new(RevocationEntry {
+        let until = earlier.map_or(until, |reported| reported.until.max(until));
+        let earlier = earlier.map_or_else(Vec::new, |reported| reported.revocations.clone());
+        let reported = Arc::new(RevocationEntry {
             index: entry.index,
             at: entry.at,
             until,
             revocations: [earlier, revocations].concat(),
         });
-        self.tables.revocations.put(told.clone(), &mut self.ledger);
-        self.ledger.tell_revoked(told);
+        self.tables
+            .revocations
+            .put(reported.clone(), &mut self.ledger);
+        self.ledger.tell_revoked(reported);
     }
 
     /// The sessions that a revocation is about to end or change; none if they are too many to list.
@@ -243,7 +245,7 @@ pub(crate) const OPERATOR: &str = "operator";
 
 impl State {
     /// Ends every session, as [`Self::end_below`] does.
-    pub(crate) fn end_everything(&mut self, entry: Entry, reason: &str, until: Moment) {
+    pub(crate) fn end_everything(&mut self, entry: Entry, reason: &str, until: Timestamp) {
         self.end_below(entry, entry.index, reason, until);
     }
 
@@ -255,7 +257,7 @@ impl State {
         entry: Entry,
         rev_below: LogIndex,
         reason: &str,
-        until: Moment,
+        until: Timestamp,
     ) {
         self.revoke_signed(
             entry,
@@ -285,7 +287,7 @@ impl State {
         &mut self,
         entry: Entry,
         reason: &str,
-        until: Moment,
+        until: Timestamp,
         besides: Option<RevocationScope>,
     ) {
         let keys = self.keyring().published().map(|key| {
@@ -299,14 +301,16 @@ impl State {
             .map(|scope| Revocation::new(scope, Some(reason.to_owned())))
             .collect();
         self.post(entry, &revocations);
-        let told = Arc::new(RevocationEntry {
+        let reported = Arc::new(RevocationEntry {
             index: entry.index,
             at: entry.at,
             until,
             revocations,
         });
-        self.tables.revocations.put(told.clone(), &mut self.ledger);
-        self.ledger.tell(Event::Revoked(told));
+        self.tables
+            .revocations
+            .put(reported.clone(), &mut self.ledger);
+        self.ledger.tell(Event::Revoked(reported));
     }
 
     /// Withdraws every key, and continues with the keys of a new keyring. `corrected` may correct

@@ -10,8 +10,8 @@ use curfew_model::command::{
     Excluded, LISTED_MAX, Refusal, Revoke, Selector, SessionVersion, UserSelector,
 };
 use curfew_model::domain::{
-    AllScope, Cause, Ending, LogIndex, Moment, Revocation, RevocationScope, Revoked, Session,
-    SessionId, SessionStatus, UserScope,
+    AllScope, Cause, Ending, LogIndex, Revocation, RevocationScope, Revoked, Session, SessionId,
+    SessionStatus, Timestamp, UserScope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -173,7 +173,7 @@ impl State {
     fn revoke_issued_before(
         &mut self,
         entry: Entry,
-        moment: Moment,
+        moment: Timestamp,
         revoked: Revoked,
     ) -> Result<CommandResult, Refusal> {
         if moment > entry.at {

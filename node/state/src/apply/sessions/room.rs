@@ -10,7 +10,7 @@ use crate::bounds::{
     TOMBSTONE_LIFE_MIN_MS, TOMBSTONES_DROPPED_PER_START, VISITORS_DROPPED_PER_ENTRY,
     VISITORS_DROPPED_PER_VISITOR, VISITORS_DROPPED_PER_WRITE_MAX,
 };
-use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::command::{Refusal, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// From this format level on, a refused write ends no visitor.
-pub(crate) const ROOM_PLAN_LEVEL: u32 = TICKETS_LEVEL;
+pub(crate) const ROOM_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
 
 /// The data that a write adds.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) struct AddedData {
 
 /// The anonymous sessions to evict, and the capacity that this frees.
 #[derive(Default)]
-struct RoomPlan {
+struct EvictionPlan {
     visitors: Vec<Arc<Session>>,
     revs: BTreeSet<LogIndex>,
     /// The place in the index up to which all visitors are chosen.
@@ -39,7 +39,7 @@ struct RoomPlan {
     data_bytes: u64,
 }
 
-impl RoomPlan {
+impl EvictionPlan {
     fn count(&self) -> u64 {
         self.visitors.len() as u64
     }
@@ -110,14 +110,14 @@ impl State {
 
     /// Above a lowered limit, it is enough that the visitors free as much as the write adds. Refused
     /// writes free nothing, so they would be refused until the visitors expire.
-    fn plan_for_data(&self, data: AddedData) -> Result<RoomPlan, Refusal> {
-        let (mut plan, added) = (RoomPlan::default(), data.bytes as u64);
+    fn plan_for_data(&self, data: AddedData) -> Result<EvictionPlan, Refusal> {
+        let (mut plan, added) = (EvictionPlan::default(), data.bytes as u64);
         let max = self.policy().data_total_max_bytes;
         let excess = self.data_bytes().saturating_add(added).saturating_sub(max);
         if added == 0 || excess == 0 {
             return Ok(plan);
         }
-        let is_enough = |plan: &RoomPlan| plan.data_bytes >= excess.min(added);
+        let is_enough = |plan: &EvictionPlan| plan.data_bytes >= excess.min(added);
         for rev in self.visitors_for(data).take(VISITORS_DROPPED_PER_WRITE_MAX) {
             let has_many = plan.visitors.len() >= VISITORS_DROPPED_PER_ENTRY;
             if plan.data_bytes >= excess || has_many && is_enough(&plan) {
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    fn plan_for_visitor(&self, plan: &mut RoomPlan) -> Result<(), Refusal> {
+    fn plan_for_visitor(&self, plan: &mut EvictionPlan) -> Result<(), Refusal> {
         let max = self.policy().visitors_max;
         if max == 0 {
             return Err(Refusal::Overloaded(StateLimit::Visitors));
@@ -146,8 +146,8 @@ impl State {
 
     /// Deletes old tombstones at once, because that ends no session. Above a lowered limit, a session
     /// may take the place of a visitor.
-    fn plan_for_session(&mut self, entry: Entry, plan: &mut RoomPlan) -> Result<(), Refusal> {
-        let has_too_many = |state: &Self, plan: &RoomPlan| {
+    fn plan_for_session(&mut self, entry: Entry, plan: &mut EvictionPlan) -> Result<(), Refusal> {
+        let has_too_many = |state: &Self, plan: &EvictionPlan| {
             state.tables.sessions.len() as u64 - plan.count() >= state.policy().sessions_max
         };
         let old_tombstone =
@@ -172,7 +172,7 @@ impl State {
         Ok(())
     }
 
-    fn carry_out(&mut self, entry: Entry, plan: &RoomPlan) {
+    fn carry_out(&mut self, entry: Entry, plan: &EvictionPlan) {
         for visitor in &plan.visitors {
             self.drop_visitor(entry, visitor);
         }

@@ -11,8 +11,8 @@ use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MA
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
 use curfew_model::domain::{
-    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
-    OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope, StateLimit,
+    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Revocation,
+    RevocationScope, Revoked, Session, SessionScope, StateLimit, StoredSessionKey, Timestamp,
 };
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl State {
         entry: Entry,
         start: Start,
         replaced: Option<&Arc<Session>>,
-        own_key: Option<OwnSessionKey>,
+        own_key: Option<StoredSessionKey>,
         data: AddedData,
         is_new_login: bool,
     ) -> Result<Arc<Session>, Refusal> {
@@ -141,7 +141,7 @@ impl State {
         }
     }
 
-    fn record(&self, entry: Entry, start: Start, own_key: Option<OwnSessionKey>) -> Session {
+    fn record(&self, entry: Entry, start: Start, own_key: Option<StoredSessionKey>) -> Session {
         let policy = self.policy();
         let ttl_ms = if start.user_id.is_some() {
             start.ttl_ms.unwrap_or(policy.session_ttl_ms)
@@ -270,15 +270,15 @@ impl State {
         replaced: Option<&Arc<Session>>,
         start: &Start,
     ) {
-        let told = evicted
+        let reported = evicted
             .iter()
             .filter_map(|session| of_session(session, None));
         let is_earlier = replaced.is_some_and(|it| is_earlier_login(it, start));
         let replaced_reason = || Some(if is_earlier { NEW_LOGIN } else { REPLACED }.to_owned());
-        let told = told
+        let reported = reported
             .chain(replaced.and_then(|session| of_session(session, replaced_reason())))
             .collect();
-        self.tell_revoked(entry, told);
+        self.tell_revoked(entry, reported);
         for session in evicted {
             let cause = Cause::Evicted(Evicted {
                 by: start.session_id,
@@ -432,7 +432,7 @@ impl State {
 
     /// An extension brings an old session under the current policy. The policy's cap can then make
     /// it expire earlier, but not before its JWTs expire.
-    fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Moment {
+    fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
         let longest_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
         let last = entry.at.plus_ms(if old.user_id.is_some() {
             self.policy().session_ttl_max_ms.max(longest_ms)
@@ -464,7 +464,7 @@ impl State {
     ///
     /// An ended session stays ended, even if it has merely passed its deadline, because other nodes
     /// may already have reported it as expired.
-    fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen: Moment) -> bool {
+    fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen: Timestamp) -> bool {
         let Some(old) = self.session_by_rev(rev) else {
             return false;
         };

@@ -5,7 +5,7 @@ use crate::State;
 use crate::apply::Entry;
 use crate::rows::Floor;
 use curfew_model::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
-use curfew_model::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Timestamp};
 
 const SWEEP_MAX: usize = SWEEP_ENTRY_MAX as usize;
 
@@ -19,7 +19,7 @@ impl State {
     }
 
     /// Leaves a session alone if its deadline has moved since the proposer saw it.
-    fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Moment) -> bool {
+    fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Timestamp) -> bool {
         let unended = self
             .session_by_rev(rev)
             .filter(|it| it.ended.is_none() && it.deadline().at == deadline);
@@ -84,7 +84,7 @@ impl State {
         )
     }
 
-    fn forget_tombstones(&mut self, now: Moment, max: usize) -> u64 {
+    fn forget_tombstones(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
             && let Some(rev) = self.old_tombstone(now)
@@ -105,7 +105,7 @@ impl State {
 
     /// Deletes the oldest revocations in order, without gaps. So one number is enough to say which
     /// revocations are missing.
-    fn forget_revocations(&mut self, now: Moment, max: usize) -> u64 {
+    fn forget_revocations(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         let mut floor = self.revocations_floor();
         while forgotten < max as u64

@@ -8,7 +8,7 @@ use crate::apply::remember::CommandResult;
 use crate::apply::sessions::ending::OPERATOR;
 use crate::apply::sessions::session::{of_change, of_session};
 use crate::bounds::APPLICATIONS_MAX;
-use crate::rows::{ApplicationStore, Floor, KeyMove, StoredOutcome, Walk};
+use crate::rows::{ApplicationStore, Floor, KeyMove, Reindex, StoredOutcome};
 use curfew_model::command::{
     Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession, SetFields,
 };
@@ -39,7 +39,7 @@ impl State {
                 (store.plain, store.moving) = (plain, Some(KeyMove { ends_logins }));
             }
         })?;
-        self.begin_walk();
+        self.begin_reindex();
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
@@ -69,19 +69,22 @@ impl State {
     }
 
     /// Has the leader read all stored sessions again.
-    pub(crate) fn begin_walk(&mut self) {
+    pub(crate) fn begin_reindex(&mut self) {
         if !self.stored_counts().is_empty() {
             let index = self.last_applied;
             self.tables
-                .walk
-                .put(Walk { index, next: 0 }, &mut self.ledger);
+                .reindex
+                .put(Reindex { index, next: 0 }, &mut self.ledger);
         }
     }
 
     /// The outcome is the number of corrected sessions. The reindex does not advance past a session
     /// that has changed since it was read.
     pub(crate) fn reread(&mut self, entry: Entry, reread: Reread) -> Outcome {
-        let Some(walk) = self.walk().filter(|walk| walk.index == reread.walk) else {
+        let Some(reindex) = self
+            .reindex()
+            .filter(|reindex| reindex.index == reread.reindex)
+        else {
             return Outcome::Count(0);
         };
         let (mut next, mut corrected) = (reread.next.unwrap_or(0), 0);
@@ -93,12 +96,12 @@ impl State {
                 next = next.min(rev);
             }
         }
-        if next >= walk.index {
-            self.tables.walk.remove((), &mut self.ledger);
-        } else if next > walk.next {
+        if next >= reindex.index {
+            self.tables.reindex.remove((), &mut self.ledger);
+        } else if next > reindex.next {
             self.tables
-                .walk
-                .put(Walk { next, ..walk }, &mut self.ledger);
+                .reindex
+                .put(Reindex { next, ..reindex }, &mut self.ledger);
         }
         Outcome::Count(corrected)
     }

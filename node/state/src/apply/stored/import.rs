@@ -7,7 +7,7 @@ use crate::bounds::EXCLUSIONS_MAX;
 use crate::queries::exclusions::exclusion_hash;
 use crate::rows::{ApplicationStore, Exclusion, Import, StoredOutcome};
 use curfew_model::command::{Exclude, Excluded, OpenImport, Outcome, Refusal};
-use curfew_model::domain::{LogIndex, Moment, Session};
+use curfew_model::domain::{LogIndex, Session, Timestamp};
 
 impl State {
     pub(crate) fn open_import(
@@ -77,7 +77,7 @@ impl State {
     }
 
     /// Closes an import that has not run for long, and deletes exclusions that nothing needs.
-    pub(crate) fn forget_exclusions(&mut self, now: Moment, max: usize) -> u64 {
+    pub(crate) fn forget_exclusions(&mut self, now: Timestamp, max: usize) -> u64 {
         let closed = self.idle_import(now).map(|store| self.close_import(&store));
         let useless = if self.needs_exclusions() { 0 } else { max };
         let hashes: Vec<u64> = self

@@ -10,7 +10,7 @@ use curfew_model::command::{
     WriteFacts,
 };
 use curfew_model::domain::{
-    Cause, LogIndex, Moment, PlainContent, Revoked, Session, SessionStatus, SessionWriter,
+    Cause, LogIndex, PlainContent, Revoked, Session, SessionStatus, SessionWriter, Timestamp,
     plain_slot,
 };
 
@@ -36,7 +36,7 @@ impl State {
             MoveStep::Done(()) => {
                 self.change_store(entry, application, |store| store.moving = None)?;
                 // The reindex extracts the devices and ID tokens of the new sessions.
-                self.begin_walk();
+                self.begin_reindex();
                 Ok(0)
             }
         }
@@ -109,7 +109,7 @@ impl State {
             .filter(|it| it.user_id.is_some())
             .any(|it| (moved.is_unreadable || it.user_id == moved.user_id) && has_ended(&it));
         if !would_return {
-            let left = |at: Moment| AskedLifetime::Ms(at.ms_since(entry.at));
+            let left = |at: Timestamp| AskedLifetime::Ms(at.ms_since(entry.at));
             let put = StoreSession {
                 session_id: moved.session_id,
                 token: moved.token,

@@ -17,12 +17,12 @@ use curfew_model::command::{
     Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
 };
 use curfew_model::domain::{
-    Cause, Ending, Expired, KeyNotes, Link, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
-    SessionWriter, StateLimit, TokenHash,
+    Cause, Ending, Expired, KeyNotes, Link, LogIndex, Revoked, Session, SessionId, SessionWriter,
+    StateLimit, StoredSessionKey, TokenHash,
 };
 use std::sync::Arc;
 
-/// How accurately [`OwnSessionKey::refused_at`] is kept, milliseconds.
+/// How accurately [`StoredSessionKey::refused_at`] is kept, milliseconds.
 const REFUSED_ACCURACY_MS: u64 = 600_000;
 
 impl State {
@@ -187,7 +187,7 @@ impl State {
             user_id: put.user_id.clone(),
             ..present.clone()
         };
-        self.walk_before(present.rev).is_some()
+        self.reindex_before(present.rev).is_some()
             && put.facts.reread != present.rev
             && present.user_id != put.user_id
             && self.was_user_revoked(&as_written())
@@ -269,7 +269,7 @@ impl State {
         }
     }
 
-    fn put_own_key(&mut self, session: &Session, key: OwnSessionKey) {
+    fn put_own_key(&mut self, session: &Session, key: StoredSessionKey) {
         self.put_session(
             session,
             Session {
@@ -320,7 +320,7 @@ impl State {
             data: None,
             actor: None,
         };
-        let key = OwnSessionKey {
+        let key = StoredSessionKey {
             writer: put.writer,
             was_read: false,
             refused_at: None,
@@ -477,7 +477,7 @@ impl State {
             let key = own_key(session);
             self.put_own_key(
                 session,
-                OwnSessionKey {
+                StoredSessionKey {
                     was_read: true,
                     ..key
                 },
@@ -610,8 +610,8 @@ impl State {
 
 /// What decides about late writes under the key of a session. Nothing is known of a session that was
 /// started without such a key.
-pub(crate) fn own_key(session: &Session) -> OwnSessionKey {
-    session.own_key.unwrap_or(OwnSessionKey {
+pub(crate) fn own_key(session: &Session) -> StoredSessionKey {
+    session.own_key.unwrap_or(StoredSessionKey {
         writer: SessionWriter::Unknown(()),
         was_read: false,
         refused_at: None,

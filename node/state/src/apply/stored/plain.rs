@@ -5,7 +5,7 @@ use crate::apply::Entry;
 use crate::plain::PlainValue;
 use crate::rows::Floor;
 use curfew_model::command::{Excluded, PlainChange, PlainWrite, Refusal};
-use curfew_model::domain::{Moment, StateLimit, plain_slot};
+use curfew_model::domain::{StateLimit, Timestamp, plain_slot};
 
 /// How many expired values a write deletes. It adds fewer, so they cannot pile up.
 const FORGOTTEN_PER_WRITE: usize = 4;
@@ -93,7 +93,7 @@ impl State {
         }
     }
 
-    pub(crate) fn forget_plain(&mut self, now: Moment, max: usize) -> u64 {
+    pub(crate) fn forget_plain(&mut self, now: Timestamp, max: usize) -> u64 {
         let expired: Vec<u64> = self.expired_plain(now).take(max).map(|it| it.id).collect();
         expired.iter().for_each(|id| self.remove_plain(*id));
         expired.len() as u64

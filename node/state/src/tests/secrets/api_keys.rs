@@ -53,7 +53,7 @@ impl World {
         self.state.still_opens(&key(n), self.now)
     }
 
-    fn used(&mut self, n: u8, at: Moment) -> Outcome {
+    fn used(&mut self, n: u8, at: Timestamp) -> Outcome {
         self.run(Command::NoteApiKeys(NoteApiKeys {
             used: vec![(ApiKeyId([n; 12]), at)],
         }))

@@ -8,7 +8,7 @@ use crate::tests::stored::own_keys::Read;
 use crate::tests::*;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
-    EndStolen, GivenAway, GivenAwayCounts, Reseal, Resealed, StoreSession,
+    GivenAway, GivenAwayCounts, Reseal, Resealed, RevokeExposed, StoreSession,
 };
 use curfew_model::domain::{Cause, EncryptedKind, RevocationScope, SealedSecret, SessionWriter};
 
@@ -60,7 +60,7 @@ impl World {
 
     fn keep_sessions(&mut self, secret: u8, given_away: Option<GivenAway>) -> Applied {
         let kids = [format!("a{secret}"), format!("b{secret}")];
-        self.apply(Command::EndStolen(EndStolen {
+        self.apply(Command::RevokeExposed(RevokeExposed {
             keep_sessions: true,
             given_away,
             ..end_stolen([&kids[0], &kids[1]], [secret; 8])
@@ -191,7 +191,7 @@ fn theft_ends_sessions_with_shown_tokens() {
         [1, 2, 3, 4].map(|n| world.is_active(n)),
         [false, true, false, true]
     );
-    let scopes: Vec<_> = told(&applied).into_iter().map(|it| it.scope).collect();
+    let scopes: Vec<_> = reported(&applied).into_iter().map(|it| it.scope).collect();
     assert!(
         matches!(&scopes[..], [RevocationScope::All(all), RevocationScope::Session(one)]
             if all.rev_below == revs[1] && one.session_id == id(3)),

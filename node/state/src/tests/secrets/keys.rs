@@ -14,11 +14,11 @@ fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(1),
-        signs_from: Some(Moment(2)),
-        signed_until: Some(Moment(3)),
-        unpublished_at: Some(Moment(4)),
-        retires_at: Some(Moment(5)),
+        created_at: Timestamp(1),
+        signs_from: Some(Timestamp(2)),
+        signed_until: Some(Timestamp(3)),
+        unpublished_at: Some(Timestamp(4)),
+        retires_at: Some(Timestamp(5)),
         max_jwt_ttl_seconds: 9,
         public: vec![4; 65],
         wrapped: WrappedSigningKey {
@@ -232,7 +232,7 @@ fn next_key_replaces_a_withdrawn_signing_key() {
     let withdrawn = world.withdraw("a", "c");
     assert_eq!(withdrawn.outcome, Outcome::Done(()));
     assert_eq!(
-        told(&withdrawn),
+        reported(&withdrawn),
         [Revocation::new(
             RevocationScope::Key(SigningKeyScope {
                 kid: "a".to_owned()
@@ -284,7 +284,7 @@ fn withdrawn_verifying_key_is_not_replaced() {
     world.rotate(true, "d");
     let withdrawn = world.withdraw("a", "e");
     assert_eq!(
-        (withdrawn.outcome.clone(), told(&withdrawn).len()),
+        (withdrawn.outcome.clone(), reported(&withdrawn).len()),
         (Outcome::Done(()), 1)
     );
     assert_eq!(
@@ -353,7 +353,7 @@ fn key_is_first_unpublished_and_then_retired() {
             .collect::<Vec<_>>()
     };
 
-    world.now = Moment(unpublished.0 - 1);
+    world.now = Timestamp(unpublished.0 - 1);
     assert!(!world.state.retirement_due(world.now));
     assert_eq!(
         (world.retire().outcome, world.keyring().generation),
@@ -373,7 +373,7 @@ fn key_is_first_unpublished_and_then_retired() {
         world.keyring().verifies("a"),
         "what has expired can still be exchanged"
     );
-    assert!(!world.state.retirement_due(Moment(retires.0 - 1)));
+    assert!(!world.state.retirement_due(Timestamp(retires.0 - 1)));
 
     world.now = retires;
     world.retire();
@@ -381,7 +381,7 @@ fn key_is_first_unpublished_and_then_retired() {
         world.states(),
         [("a", "retired"), ("b", "signing"), ("c", "next")]
     );
-    assert!(!world.keyring().verifies("a") && !world.state.retirement_due(Moment(u64::MAX)));
+    assert!(!world.keyring().verifies("a") && !world.state.retirement_due(Timestamp(u64::MAX)));
     let stale = Command::RetireSigningKeys(RetireSigningKeys { generation: 1 });
     assert_eq!(refused(world.run(stale)), Refusal::KeyringChanged(4));
 }

@@ -17,7 +17,7 @@ fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
-        created_at: Moment(DAY),
+        created_at: Timestamp(DAY),
         signs_from: None,
         signed_until: None,
         unpublished_at: None,

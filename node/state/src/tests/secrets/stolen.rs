@@ -3,14 +3,14 @@
 use crate::tests::recover::key;
 use crate::tests::*;
 use crate::{IdempotentEnding, Loader, Stolen};
-use curfew_model::command::{CreateApiKey, CreateInvitation, EndStolen};
+use curfew_model::command::{CreateApiKey, CreateInvitation, RevokeExposed};
 use curfew_model::domain::{ApiKeyId, Idempotency, InvitationId, SealedSecret, SigningKeyState};
 
 const OLD_ROOT: SecretHash = SecretHash([7; 32]);
 const NEW_ROOT: SecretHash = SecretHash([8; 32]);
 const SECRET: [u8; 8] = [2; 8];
 
-pub(crate) fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
+pub(crate) fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> RevokeExposed {
     let keys = vec![
         key(kids[0], SigningKeyState::Signing(())),
         key(kids[1], SigningKeyState::Next(())),
@@ -19,7 +19,7 @@ pub(crate) fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
         generation: 1,
         keys,
     };
-    EndStolen {
+    RevokeExposed {
         secret_id,
         keyring,
         root_key: NEW_ROOT,
@@ -113,7 +113,7 @@ fn everything_that_a_thief_can_use_ends() {
     let mut world = robbed();
     assert!(sealed(&world, 1).is_some());
     assert_eq!(
-        world.run(Command::EndStolen(end_stolen(["c", "d"], SECRET))),
+        world.run(Command::RevokeExposed(end_stolen(["c", "d"], SECRET))),
         Outcome::Done(())
     );
     let state = &world.state;
@@ -171,16 +171,16 @@ fn everything_that_a_thief_can_use_ends() {
 #[test]
 fn sessions_and_api_keys_can_be_kept() {
     let mut world = robbed();
-    let applied = world.apply(Command::EndStolen(EndStolen {
+    let applied = world.apply(Command::RevokeExposed(RevokeExposed {
         keep_sessions: true,
         api_key_filler: None,
         ..end_stolen(["c", "d"], SECRET)
     }));
     assert!(
-        told(&applied)
+        reported(&applied)
             .iter()
             .all(|it| matches!(it.scope, curfew_model::domain::RevocationScope::Key(_)))
-            && told(&applied).len() == 2
+            && reported(&applied).len() == 2
     );
     assert!(
         world.is_active(1)
@@ -194,14 +194,14 @@ fn sessions_and_api_keys_can_be_kept() {
 #[test]
 fn second_run_for_the_same_secret_changes_nothing() {
     let mut world = robbed();
-    world.run(Command::EndStolen(end_stolen(["c", "d"], SECRET)));
+    world.run(Command::RevokeExposed(end_stolen(["c", "d"], SECRET)));
     world.start("ann", 3);
-    let again = EndStolen {
+    let again = RevokeExposed {
         root_key: SecretHash([5; 32]),
         ..end_stolen(["e", "f"], SECRET)
     };
     assert_eq!(
-        world.run(Command::EndStolen(again.clone())),
+        world.run(Command::RevokeExposed(again.clone())),
         Outcome::Done(())
     );
     assert!(
@@ -210,7 +210,7 @@ fn second_run_for_the_same_secret_changes_nothing() {
             && world.state.root_key() == Some(&NEW_ROOT)
     );
     assert_eq!(
-        world.run(Command::EndStolen(EndStolen {
+        world.run(Command::RevokeExposed(RevokeExposed {
             secret_id: [3; 8],
             ..again
         })),
@@ -227,7 +227,7 @@ fn second_run_for_the_same_secret_changes_nothing() {
 fn known_signing_key_is_refused() {
     let mut world = robbed();
     assert_eq!(
-        refused(world.run(Command::EndStolen(end_stolen(["a", "d"], SECRET)))),
+        refused(world.run(Command::RevokeExposed(end_stolen(["a", "d"], SECRET)))),
         Refusal::Taken(())
     );
     assert!(world.is_active(1) && world.state.stolen_ended().is_none());
@@ -236,7 +236,7 @@ fn known_signing_key_is_refused() {
 #[test]
 fn shown_secrets_are_deleted_in_steps() {
     let mut world = robbed();
-    world.run(Command::EndStolen(end_stolen(["c", "d"], SECRET)));
+    world.run(Command::RevokeExposed(end_stolen(["c", "d"], SECRET)));
     let later = showing(&world, Command::Start(start("eve", 5)), 5);
     world.apply_request(later);
     let shown = |row: &[u8]| {

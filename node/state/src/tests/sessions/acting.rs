@@ -40,7 +40,7 @@ fn sam_acts() -> World {
 
 #[test]
 fn acting_session_ends_with_the_actors_own() {
-    let begin = Moment(DAY);
+    let begin = Timestamp(DAY);
     for selector in [
         Selector::SessionId(id(1)),
         Selector::Token(token(1)),
@@ -81,9 +81,9 @@ fn assert_ends(world: &World, applied: &Applied) {
         session_id: id(2),
         user_id: "ann".to_owned(),
     });
-    let told = told(applied);
-    let of_acting = told.iter().filter(|it| it.scope == scope);
-    assert_eq!(of_acting.count(), 1, "{told:?}");
+    let reported = reported(applied);
+    let of_acting = reported.iter().filter(|it| it.scope == scope);
+    assert_eq!(of_acting.count(), 1, "{reported:?}");
     let events = applied.events.iter();
     let revoked = events.filter(|event| matches!(event, Event::Revoked(_)));
     assert_eq!(revoked.count(), 1, "an entry reports all at once");

@@ -8,7 +8,7 @@ use curfew_model::domain::{ChangeScope, Factor, RevocationScope};
 fn factor(method: &str) -> Factor {
     Factor {
         method: method.to_owned(),
-        at: Moment(1),
+        at: Timestamp(1),
     }
 }
 
@@ -50,7 +50,7 @@ fn change_at_once_is_told_as_a_revocation_of_older_jwts() {
         session_id: new.id,
         user_id: "ann".to_owned(),
     });
-    assert_eq!(told(&applied), [Revocation::new(scope, None)]);
+    assert_eq!(reported(&applied), [Revocation::new(scope, None)]);
     assert_eq!(
         world.state.session_status(&new, world.now),
         SessionStatus::Active
@@ -195,11 +195,11 @@ fn ended_session_cannot_be_changed() {
             }),
         ];
         for change in changes {
-            let Refusal::SessionEnded(told) = refused(world.run(change)) else {
+            let Refusal::SessionEnded(reported) = refused(world.run(change)) else {
                 panic!("session {n} was refused for another reason")
             };
             assert!(
-                told.ended.is_some(),
+                reported.ended.is_some(),
                 "the refusal does not say how session {n} ended"
             );
         }

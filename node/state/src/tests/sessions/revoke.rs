@@ -24,7 +24,7 @@ fn revocation_ends_the_session_and_informs_the_feed() {
             user_id: "ann".to_owned(),
         });
         assert_eq!(
-            told(&applied),
+            reported(&applied),
             vec![Revocation::new(scope, Some("logout".to_owned()))]
         );
         assert_eq!(
@@ -65,7 +65,7 @@ fn listed_sessions_end_in_one_entry() {
         revs[0], revs[1], revs[1], 9_999,
     ])));
     assert_eq!(
-        (applied.outcome.clone(), told(&applied).len()),
+        (applied.outcome.clone(), reported(&applied).len()),
         (Outcome::Count(1), 1)
     );
     assert_eq!((world.is_active(2), world.is_active(3)), (false, true));
@@ -188,7 +188,7 @@ fn cutoff_covers_only_earlier_sessions() {
         except_session_id: None,
     });
     assert_eq!(
-        told(&applied),
+        reported(&applied),
         vec![Revocation::new(scope, Some("logout".to_owned()))]
     );
     world.start("ann", 3);
@@ -222,7 +222,7 @@ fn excepted_session_goes_on_until_the_next_revocation() {
     let applied = world.revoke_user("ann", Some(1));
     assert_eq!(applied.outcome, Outcome::Count(2));
     assert!(
-        matches!(&told(&applied)[0].scope, RevocationScope::User(scope) if scope.except_session_id.is_none())
+        matches!(&reported(&applied)[0].scope, RevocationScope::User(scope) if scope.except_session_id.is_none())
     );
     assert!((1..=4).all(|n| !world.is_active(n)));
 }

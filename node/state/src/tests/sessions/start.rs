@@ -149,7 +149,7 @@ fn oldest_session_is_evicted_at_the_limit() {
         session_id: id(1),
         user_id: "ann".to_owned(),
     });
-    assert_eq!(told(&applied), vec![Revocation::new(evicted, None)]);
+    assert_eq!(reported(&applied), vec![Revocation::new(evicted, None)]);
     assert_eq!(applied.events[1], Event::Ended(world.session(1).rev));
     assert_eq!(
         world.ending(1),
@@ -195,7 +195,7 @@ fn login_takes_the_place_of_the_earlier_one() {
             user_id: "ann".to_owned(),
         });
         let reason = Some("new login in the same browser".to_owned());
-        assert_eq!(told(&applied), [Revocation::new(scope, reason)]);
+        assert_eq!(reported(&applied), [Revocation::new(scope, reason)]);
     }
 }
 

@@ -36,9 +36,9 @@ fn logout_of_everybody_is_one_feed_event() {
     }
     world.wait(SECOND);
     let revoked = world.apply(revoke(Selector::IssuedBefore(world.now)));
-    assert_eq!(told(&revoked).len(), 1);
+    assert_eq!(reported(&revoked).len(), 1);
     let written = world.apply(Command::FinalizeEndings(FinalizeEndings { max: 9 }));
-    assert_eq!(told(&written), []);
+    assert_eq!(reported(&written), []);
     assert_eq!(written.outcome, Outcome::Count(9));
 }
 

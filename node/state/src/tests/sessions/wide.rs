@@ -4,7 +4,7 @@ use crate::COUNTED_EXACTLY_MAX;
 use crate::tests::*;
 use curfew_model::domain::{AllScope, Cause, RevocationScope};
 
-fn issued_before(moment: Moment) -> Command {
+fn issued_before(moment: Timestamp) -> Command {
     revoke(Selector::IssuedBefore(moment))
 }
 
@@ -42,7 +42,7 @@ fn only_sessions_before_the_moment_end() {
         .count_revocable(&Selector::IssuedBefore(moment), world.now);
     let applied = world.apply(issued_before(moment));
     assert_eq!((dry, applied.outcome.clone()), (1, Outcome::Count(1)));
-    let scope = told(&applied).remove(0).scope;
+    let scope = reported(&applied).remove(0).scope;
     let RevocationScope::All(AllScope { rev_below }) = scope else {
         panic!("the feed was told {scope:?}")
     };

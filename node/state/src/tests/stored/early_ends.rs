@@ -20,7 +20,7 @@ impl World {
         }));
     }
 
-    fn early_ends(&self) -> Vec<(SessionId, Moment)> {
+    fn early_ends(&self) -> Vec<(SessionId, Timestamp)> {
         let ends = self.state.early_ends_after(0);
         ends.unwrap().into_iter().collect()
     }

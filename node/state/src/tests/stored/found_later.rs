@@ -55,7 +55,7 @@ impl World {
             }
         });
         Command::Reread(Reread {
-            walk: self.state.walk().unwrap().index,
+            reindex: self.state.reindex().unwrap().index,
             sessions: sessions.collect(),
             next: Some(LogIndex::MAX),
         })
@@ -82,7 +82,7 @@ fn found_user_keeps_the_session_and_evicts_nobody() {
         |world: &World| [1, 2].map(|key| world.state.session_by_token(&token(key)).unwrap().rev);
     let before = revs(&world);
     world.run(world.reread(&[(1, "ann"), (2, "ann")]));
-    assert_eq!((revs(&world), world.state.walk()), (before, None));
+    assert_eq!((revs(&world), world.state.reindex()), (before, None));
     assert_eq!(
         [world.under(1), world.under(2)],
         [found("ann", "data"), found("ann", "data")]
@@ -159,7 +159,7 @@ fn walk_waits_at_a_session_that_changed() {
     assert_eq!(world.run(outdated), Outcome::Count(1));
     let second = world.state.session_by_token(&token(2)).unwrap();
     assert_eq!(
-        (world.state.walk().unwrap().next, second.user()),
+        (world.state.reindex().unwrap().next, second.user()),
         (second.rev, "")
     );
 }
@@ -178,7 +178,9 @@ fn another_user_ends_the_older_jwts() {
     world.run(world.reread(&[(1, "ann")]));
     world.run(set_fields());
     let applied = world.apply(world.reread(&[(1, "bob")]));
-    assert!(matches!(&told(&applied)[0].scope, RevocationScope::Change(it) if it.user_id == "ann"));
+    assert!(
+        matches!(&reported(&applied)[0].scope, RevocationScope::Change(it) if it.user_id == "ann")
+    );
     world.state.assert_consistent();
 }
 

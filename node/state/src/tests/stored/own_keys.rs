@@ -286,11 +286,15 @@ fn user_who_leaves_the_data_is_logged_out() {
     world.put(GORILLA, Read(0), 1, "ann", "in");
     let put = world.put_of(GORILLA, Read(0), 1, "", "out");
     let applied = world.apply(Command::StoreSession(put));
-    assert_eq!(told(&applied).len(), 1, "verifiers must refuse the JWTs");
+    assert_eq!(
+        reported(&applied).len(),
+        1,
+        "verifiers must refuse the JWTs"
+    );
     assert_eq!(world.under(1), found("", "out"));
     let put = world.put_of(GORILLA, Read(0), 1, "bob", "in");
     let applied = world.apply(Command::StoreSession(put));
-    assert_eq!(told(&applied).len(), 0, "a visitor has no JWT");
+    assert_eq!(reported(&applied).len(), 0, "a visitor has no JWT");
     assert_eq!(world.under(1), found("bob", "in"));
 }
 
@@ -414,7 +418,7 @@ fn removed_visitor_leaves_no_record() {
     world.put(EXPRESS, Read(0), 2, "ann", "in");
     let out = world.apply(remove(2, RemoveCondition::Always(())));
     assert_eq!(
-        (out.outcome.clone(), told(&out).len()),
+        (out.outcome.clone(), reported(&out).len()),
         (Outcome::Count(1), 1)
     );
     assert!(world.state.session_by_token(&token(2)).is_some());
@@ -510,7 +514,7 @@ fn login_ends_the_visit_and_keeps_its_data() {
         ..start("ann", 2)
     };
     let applied = world.apply(Command::Start(login));
-    assert!(told(&applied).is_empty());
+    assert!(reported(&applied).is_empty());
     assert_eq!(world.under(2), found("ann", "basket"));
     assert!(world.state.session_by_token(&token(1)).is_none());
     // An application that keeps its token logs in under it.

@@ -2,7 +2,7 @@
 
 use super::own_keys::{EXPRESS, Read};
 use crate::tests::*;
-use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::command::SetPolicy;
 use curfew_model::domain::{Blob, LimitMode, SessionLimit};
 
@@ -41,7 +41,7 @@ impl World {
 }
 
 /// How many visitors are left of two, at each level. Earlier levels must stay as they are (G9).
-const LEFT: [(u32, u64); 2] = [(TICKETS_LEVEL - 1, 0), (TICKETS_LEVEL, 2)];
+const LEFT: [(u32, u64); 2] = [(SEQUENCE_IDS_LEVEL - 1, 0), (SEQUENCE_IDS_LEVEL, 2)];
 
 #[test]
 fn data_that_cannot_fit_ends_no_visitor() {
@@ -111,7 +111,7 @@ fn application_without_room_ends_no_visitor() {
 
 #[test]
 fn logins_replace_visitors_above_a_lowered_limit() {
-    let mut world = world_at(TICKETS_LEVEL, |_| ());
+    let mut world = world_at(SEQUENCE_IDS_LEVEL, |_| ());
     world.visit(1..=10, 10);
     world.lower(|policy| policy.sessions_max = 5);
     world.start("ann", 11);
@@ -121,7 +121,7 @@ fn logins_replace_visitors_above_a_lowered_limit() {
 
 #[test]
 fn data_replaces_visitors_above_a_lowered_limit() {
-    let mut world = world_at(TICKETS_LEVEL, |_| ());
+    let mut world = world_at(SEQUENCE_IDS_LEVEL, |_| ());
     world.visit(1..=200, 100);
     world.lower(|policy| policy.data_total_max_bytes = 3_000);
     let before = world.state.data_bytes();
@@ -132,7 +132,7 @@ fn data_replaces_visitors_above_a_lowered_limit() {
 
 #[test]
 fn large_value_replaces_many_small_visitors() {
-    let mut world = world_at(TICKETS_LEVEL, |_| ());
+    let mut world = world_at(SEQUENCE_IDS_LEVEL, |_| ());
     world.visit(1..=200, 10);
     let full = world.state.data_bytes();
     world.lower(|policy| policy.data_total_max_bytes = full);
@@ -146,7 +146,7 @@ fn large_value_replaces_many_small_visitors() {
 
 #[test]
 fn many_small_visitors_do_not_block_a_large_value() {
-    let mut world = world_at(TICKETS_LEVEL, |_| ());
+    let mut world = world_at(SEQUENCE_IDS_LEVEL, |_| ());
     for n in 0..1_100_u16 {
         let mut visitor = Start {
             user_id: None,

@@ -155,7 +155,7 @@ fn g8_deleted_logins_are_not_written_again_and_again() {
     let (read, writes) = (Vec::new(), (0..LOGINS).map(end).collect());
     let applied = world.apply(Command::Transaction(Transaction { read, writes }));
 
-    let revocations = told(&applied);
+    let revocations = reported(&applied);
     let webhook = world.state.webhook("crm").expect("it was added");
     let message = world.state.next_message(webhook, 0).expect("a message");
     let retained = world.state.last_revocation_upto(world.index);

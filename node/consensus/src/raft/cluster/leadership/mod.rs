@@ -18,7 +18,7 @@ use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{
     Answered, NOT_DONE_DISK_FULL, NOT_DONE_DISK_SLOW, PeerRequest, ProposalResult, Proposed,
 };
-use curfew_model::domain::{Moment, NodeId};
+use curfew_model::domain::{NodeId, Timestamp};
 use curfew_platform::clock::wait::{sleep, timeout};
 use curfew_platform::clock::{BootTime, STEP_MS, lower_median};
 use disk_pace::DiskPace;
@@ -59,7 +59,7 @@ pub struct LeaderSeen {
     /// The term in which it began to lead.
     pub term: u64,
     /// When the node first saw it as the leader, by cluster time.
-    pub at: Moment,
+    pub at: Timestamp,
 }
 
 /// Why a node should not lead, from the least to the most serious reason.
@@ -246,9 +246,9 @@ impl Leadership {
             .freshness_at(reading)
             .staleness_ms
             .min(reading.boot.ms_since(self.local.started));
-        let patience = Duration::from_millis(STAND_BACK_MS + self.local.slack_ms());
+        let time_limit = Duration::from_millis(STAND_BACK_MS + self.local.slack_ms());
         let fit = self.disk_fault(SLOW_CHECKS).is_none()
-            || Duration::from_millis(silent_ms).max(unheard) >= patience;
+            || Duration::from_millis(silent_ms).max(unheard) >= time_limit;
         // A member with a newer disk must lead, so that the cluster keeps what only that disk has.
         fit && !self.local.disks.went_back()
     }
@@ -280,7 +280,7 @@ impl Leadership {
             .filter(|one| one.reachable && one.node_id != self.local.node_id())
             .filter(|one| only.is_none_or(|id| id == one.node_id));
         let voters = others.filter(|one| membership.voter_ids().any(|id| id == one.node_id));
-        let judged = voters.map(async |one| {
+        let evaluated = voters.map(async |one| {
             let wrong_clock = one
                 .clock_offset_ms
                 .is_none_or(|offset| is_far_from_median(offset, &clocks))
@@ -299,7 +299,7 @@ impl Leadership {
                 one.node_id,
             )
         });
-        join_all(judged)
+        join_all(evaluated)
             .await
             .into_iter()
             .min()

@@ -18,7 +18,7 @@ use crate::raft::peers::wire::Newcomer;
 use curfew_model::command::{Command, Outcome, UseInvitation};
 use curfew_model::domain::{Invitation, LogIndex, NodeId};
 use curfew_platform::clock::BootTime;
-use curfew_platform::dice;
+use curfew_platform::random;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,7 +143,7 @@ impl Admission {
         };
         let done = self
             .writes
-            .propose(dice::command_id(), Command::UseInvitation(used))
+            .propose(random::command_id(), Command::UseInvitation(used))
             .await?;
         if let Outcome::Refused(_) = done.outcome {
             self.membership.remove(id).await?;

@@ -21,7 +21,7 @@ use crate::raft::peers::wire::{ConnectionKind, Hello, WireError};
 use curfew_crypto::secret::hex;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait;
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -357,7 +357,7 @@ async fn form(local: &Local, members: BTreeMap<NodeId, Member>) -> Result<(), In
     let cluster = match local.cluster_id() {
         Some(cluster) => cluster,
         None => {
-            let cluster = dice::cluster_id();
+            let cluster = random::cluster_id();
             let identity = local.store.identity.clone();
             let written = machine::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
             written

@@ -14,7 +14,7 @@ use curfew_model::codec::LAST_UNRECORDED_LEVEL;
 use curfew_model::command::{Command, Outcome, RetireNode};
 use curfew_model::domain::{NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::clock::wait::{TimedOut, sleep, timeout};
-use curfew_platform::dice;
+use curfew_platform::random;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -377,7 +377,7 @@ impl Membership {
         });
         match self
             .writes
-            .propose(dice::command_id(), retire)
+            .propose(random::command_id(), retire)
             .await?
             .outcome
         {
@@ -489,7 +489,7 @@ impl Membership {
             return;
         }
         let raise = Command::RaiseLevel(level);
-        match self.writes.propose(dice::command_id(), raise).await {
+        match self.writes.propose(random::command_id(), raise).await {
             Ok(_) => tracing::info!(
                 target: LOG_TARGET,
                 level,

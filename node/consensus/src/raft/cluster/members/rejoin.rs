@@ -15,7 +15,7 @@ use curfew_crypto::secret::AdmissionSecret;
 use curfew_model::command::{Command, CreateInvitation, Outcome};
 use curfew_model::domain::{ClusterId, InvitationId, LogIndex, NodeId};
 use curfew_platform::clock::wait::{Deadline, sleep};
-use curfew_platform::dice;
+use curfew_platform::random;
 use std::time::Duration;
 
 /// How long a member waits for the empty node, milliseconds.
@@ -63,7 +63,7 @@ pub(crate) async fn admit(
         by,
     };
     if let Outcome::Refused(_) = writes
-        .propose(dice::command_id(), Command::CreateInvitation(create))
+        .propose(random::command_id(), Command::CreateInvitation(create))
         .await?
         .outcome
     {
@@ -107,7 +107,7 @@ async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
 /// Revokes the invitation, so that only one node can use it, and only now.
 async fn close(writes: &Writes, id: InvitationId) -> Changed {
     Ok(writes
-        .propose(dice::command_id(), Command::RevokeInvitation(id))
+        .propose(random::command_id(), Command::RevokeInvitation(id))
         .await?
         .index)
 }

@@ -103,7 +103,7 @@ impl Reads {
         let lease = lease
             .as_deref()
             .filter(|_| self.local.contradiction.why().is_none());
-        Lease::judge(lease, reading, self.max_staleness_ms())
+        Lease::evaluate(lease, reading, self.max_staleness_ms())
     }
 
     /// The leader, if this node is fresh. With pre-vote, openraft still names a leader that has
@@ -300,7 +300,7 @@ impl Lease {
     /// `max_staleness_ms` is the bound that the node knows now. The caller must read the state
     /// after it took the reading, never before.
     #[must_use]
-    pub fn judge(lease: Option<&Self>, now: ClockReading, max_staleness_ms: u64) -> Freshness {
+    pub fn evaluate(lease: Option<&Self>, now: ClockReading, max_staleness_ms: u64) -> Freshness {
         let Some(lease) = lease else {
             return Freshness {
                 fresh: false,
@@ -341,25 +341,25 @@ mod tests {
             "what was not applied proves nothing"
         );
         let lease = question.answered(7, 7).expect("a lease");
-        assert!(Lease::judge(Some(&lease), at(11_990, 0), 2_000).fresh);
+        assert!(Lease::evaluate(Some(&lease), at(11_990, 0), 2_000).fresh);
         assert!(
-            !Lease::judge(Some(&lease), at(11_999, 0), 2_000).fresh,
+            !Lease::evaluate(Some(&lease), at(11_999, 0), 2_000).fresh,
             "the drift of the clocks is counted against us"
         );
         assert!(
-            !Lease::judge(Some(&lease), at(12_000, 0), 10_000).fresh,
+            !Lease::evaluate(Some(&lease), at(12_000, 0), 10_000).fresh,
             "a lease keeps the bound it was gained under"
         );
         assert!(
-            !Lease::judge(Some(&lease), at(11_600, 0), 1_500).fresh,
+            !Lease::evaluate(Some(&lease), at(11_600, 0), 1_500).fresh,
             "a lower bound binds at once"
         );
         assert!(
-            !Lease::judge(Some(&lease), at(10_001, 1), 2_000).fresh,
+            !Lease::evaluate(Some(&lease), at(10_001, 1), 2_000).fresh,
             "after a jump of the wall nothing is known"
         );
         assert!(
-            !Lease::judge(None, at(10_001, 0), 2_000).fresh,
+            !Lease::evaluate(None, at(10_001, 0), 2_000).fresh,
             "a restarted node has proven nothing"
         );
     }

@@ -110,7 +110,7 @@ impl ReadIndexRounds {
         let own = self.local.clock.reading();
         Answered::ReadIndex(ReadIndex {
             index,
-            stamp: self.local.time.told().to_bits(),
+            stamp: self.local.time.reported().to_bits(),
             wall_ms: own.wall_ms,
             offsets_ms: self.monitor.offsets(own, PASSED_ON_AGE_MAX_MS),
             followers: self
@@ -146,16 +146,16 @@ impl ReadIndexRounds {
     /// The read index, if a majority confirms that this node leads.
     async fn own(&self) -> Option<LogIndex> {
         let raft = self.local.running_raft()?;
-        let patience = Duration::from_millis(ROUND_MS + self.local.slack_ms());
-        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(patience);
-        let linearizer = timeout(patience, raft.get_read_linearizer(option));
+        let time_limit = Duration::from_millis(ROUND_MS + self.local.slack_ms());
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(time_limit);
+        let linearizer = timeout(time_limit, raft.get_read_linearizer(option));
         Some(linearizer.await.ok()?.ok()?.read_log_id().index())
     }
 
     /// Runs one round: gets the read index, and waits until this node has applied it.
     pub(crate) async fn run(&self) -> Option<LogIndex> {
-        let patience = Duration::from_millis(ROUND_MS + 2 * self.local.slack_ms());
-        timeout(patience, self.round()).await.ok()?
+        let time_limit = Duration::from_millis(ROUND_MS + 2 * self.local.slack_ms());
+        timeout(time_limit, self.round()).await.ok()?
     }
 
     async fn round(&self) -> Option<LogIndex> {

@@ -12,10 +12,11 @@ use crate::raft::engine::types::Engine;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{Local, RELEASE};
 use crate::raft::peers::wire::{
-    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest, Provision,
+    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
+    ProductionReadiness,
 };
-use curfew_model::codec::TICKETS_LEVEL;
-use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
 use futures::future::{join, join_all};
 use openraft::ServerState;
@@ -58,7 +59,7 @@ pub struct MemberStatus {
     /// distance. If the leader could not be asked: whether it answers this node.
     pub reachable: Option<bool>,
     /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
-    pub unreachable_since: Option<Moment>,
+    pub unreachable_since: Option<Timestamp>,
     /// The last index at which its log is known to match the leader's.
     pub matched_index: Option<LogIndex>,
     /// Milliseconds since it last acknowledged the leader.
@@ -151,7 +152,7 @@ pub(crate) struct StatusReporter {
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) backups: Mutex<BackupStatus>,
-    pub(crate) provision: Mutex<Provision>,
+    pub(crate) provision: Mutex<ProductionReadiness>,
     pub(crate) health: OnceLock<HealthSource>,
 }
 
@@ -231,13 +232,13 @@ impl StatusReporter {
     /// When a member was last heard. `known` is what the leader knows about it, if the leader has
     /// answered. A new leader has never heard a member that failed before the election. Then this
     /// node's own knowledge counts, or else the election.
-    fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Moment> {
+    fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Timestamp> {
         let here = || {
             let heard_at = self.followers.last_counts().heard_at(id)?;
             Some(self.local.clock.boot().ms_since(heard_at))
         };
         match known.and_then(|known| known.lag_ms).or_else(here) {
-            Some(ms_ago) => Some(Moment(self.local.time.now().0.saturating_sub(ms_ago))),
+            Some(ms_ago) => Some(Timestamp(self.local.time.now().0.saturating_sub(ms_ago))),
             None => known.and(
                 self.leadership
                     .recent_leaders()
@@ -265,14 +266,15 @@ impl StatusReporter {
     pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
         let seconds = Stats::get(&self.local.store.health.stats().full_in_seconds);
         let mut health = self.health.get()?()?;
-        health.disk_full_in_seconds = (seconds > 0 && protocol >= TICKETS_LEVEL).then_some(seconds);
-        health.refused.retain(|_| protocol >= TICKETS_LEVEL);
-        health.handshakes.take_if(|_| protocol < TICKETS_LEVEL);
+        health.disk_full_in_seconds =
+            (seconds > 0 && protocol >= SEQUENCE_IDS_LEVEL).then_some(seconds);
+        health.refused.retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
+        health.handshakes.take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
         let provision = self
             .provision
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        health.provision = (protocol >= TICKETS_LEVEL).then(|| provision.clone());
+        health.provision = (protocol >= SEQUENCE_IDS_LEVEL).then(|| provision.clone());
         Some(health)
     }
 

@@ -13,7 +13,7 @@ use crate::raft::peers::local::Local;
 use curfew_model::codec;
 use curfew_model::command::{Command, Init, Outcome, PeriodicTask};
 use curfew_platform::clock::{BootTime, wait};
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_store::Stats;
 use openraft::async_runtime::WatchReceiver;
 use purge::{clean_from, purge_log};
@@ -132,7 +132,7 @@ async fn first_command(
     };
     match core
         .writes
-        .propose(dice::command_id(), Command::Init(init))
+        .propose(random::command_id(), Command::Init(init))
         .await
     {
         Ok(done) if done.outcome == Outcome::Done(()) => {
@@ -175,7 +175,7 @@ async fn bound_session_bytes(core: &ClusterCore) {
         return;
     }
     let bound = Command::BoundSessionBytes(core.local.view.read().session_bytes_average());
-    if let Err(error) = core.writes.propose(dice::command_id(), bound).await {
+    if let Err(error) = core.writes.propose(random::command_id(), bound).await {
         let what = "the cluster could not set the memory limit for sessions; the leader will retry";
         core.local.warn_of_peer("", &error.to_string(), what);
     }
@@ -190,7 +190,7 @@ async fn share_audit_log(core: &ClusterCore) {
     };
     if is_due
         && core.local.writable_level() >= codec::level_of(&share)
-        && let Err(error) = core.writes.propose(dice::command_id(), share).await
+        && let Err(error) = core.writes.propose(random::command_id(), share).await
     {
         tracing::debug!(%error, "the audit log's capacity is not divided by entry kind yet; the leader will retry");
     }

@@ -99,7 +99,7 @@ mod tests {
     use crate::raft::testing::{Plan, TestNode, wait_for};
     use crate::test_store::SyncGate;
     use curfew_model::command::{Command, Revoke, Selector};
-    use curfew_platform::dice;
+    use curfew_platform::random;
     use curfew_store::Syncer;
     use std::fs::File;
     use std::io;
@@ -127,7 +127,7 @@ mod tests {
     async fn full_disk_purges_a_short_log() {
         let node = TestNode::alone(Plan::new(1).full()).await;
         for _ in 0..9 {
-            let selector = Selector::SessionId(dice::session_id());
+            let selector = Selector::SessionId(random::session_id());
             let revoke = Revoke {
                 selector,
                 reason: Some("x".repeat(1 << 20)),

@@ -20,9 +20,9 @@ use crate::spans;
 use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, DeleteExpired, Outcome, Refusal, Request};
-use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, Timestamp};
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
-use curfew_platform::dice;
+use curfew_platform::random;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ use write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
 /// The maximum size of an encoded request, in bytes. It must fit in a peer message.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 /// How long a write waits for a leader before it fails as definitely not applied, in milliseconds.
-const LEADER_PATIENCE_MS: u64 = 3_000;
+const LEADER_TIMEOUT_MS: u64 = 3_000;
 /// The delay before a retry, in milliseconds. A leader change triggers the retry earlier.
 const RETRY_MS: u64 = 20;
 /// How long a committed write waits for this node to apply it, in milliseconds.
@@ -83,7 +83,7 @@ impl Writes {
         let age_ms = || self.local.clock.boot().ms_since(limits.since);
         // Read cluster time before the age, so that a stall between the two readings makes the
         // write look older, not newer.
-        let drawn_at = || Moment(self.local.time.now().0.saturating_sub(age_ms()));
+        let drawn_at = || Timestamp(self.local.time.now().0.saturating_sub(age_ms()));
         let Some(begin_ms) = limits.begin_ms.checked_sub(age_ms()) else {
             return Err(NotDone::TooOld.into());
         };
@@ -93,9 +93,9 @@ impl Writes {
             drawn_at: drawn_at(),
             command,
             idempotency,
-            ticket: open.as_ref().map(|open| open.ticket),
+            sequence_id: open.as_ref().map(|open| open.sequence_id),
         };
-        let likely_level = request.ticket.map(|_| codec::TICKETS_LEVEL);
+        let likely_level = request.sequence_id.map(|_| codec::SEQUENCE_IDS_LEVEL);
         let (mut body, needed_protocol) =
             codec::with_encoded(&request, likely_level, |bytes, level| {
                 (Bytes::copy_from_slice(bytes), level)
@@ -108,7 +108,7 @@ impl Writes {
         let deadline = Deadline::after(Duration::from_millis(
             limits.end_ms.saturating_sub(age_ms()),
         ));
-        let patience = Deadline::after(Duration::from_millis(LEADER_PATIENCE_MS.min(begin_ms)));
+        let time_limit = Deadline::after(Duration::from_millis(LEADER_TIMEOUT_MS.min(begin_ms)));
         let mut perhaps_done = false;
         loop {
             let attempt = self.attempt(body.clone(), needed_protocol, revokes(&request.command));
@@ -116,13 +116,16 @@ impl Writes {
                 return Err(ProposeError::Unknown);
             };
             if let Some(open) = &mut open
-                && let ProposalResult::Done((index, Outcome::Refused(Refusal::TicketClosed(())))) =
-                    ended.ending
+                && let ProposalResult::Done((
+                    index,
+                    Outcome::Refused(Refusal::SequenceIdClosed(())),
+                )) = ended.ending
             {
                 let Some(first) = self.first_outcome(open, index, deadline).await? else {
                     // No attempt took effect, and none can anymore, so restart the write under a
                     // new sequence ID.
-                    (body, perhaps_done) = (self.with_new_ticket(&mut request, Some(open)), false);
+                    (body, perhaps_done) =
+                        (self.with_new_sequence_id(&mut request, Some(open)), false);
                     continue;
                 };
                 ended.ending = ProposalResult::Done(first);
@@ -140,17 +143,17 @@ impl Writes {
                 // corrects the time. The write keeps its original age, because a newer write may
                 // have overtaken it.
                 ProposalResult::Done((index, Outcome::Refused(Refusal::CommandTooOld(()))))
-                    if !redrawn && !perhaps_done && !patience.has_passed() =>
+                    if !redrawn && !perhaps_done && !time_limit.has_passed() =>
                 {
                     redrawn = true;
-                    if timeout_at(patience, self.applied.at_least(index))
+                    if timeout_at(time_limit, self.applied.at_least(index))
                         .await
                         .is_err()
                     {
                         return Err(NotDone::TooOld.into());
                     }
                     request.drawn_at = drawn_at();
-                    body = self.with_new_ticket(&mut request, open.as_mut());
+                    body = self.with_new_sequence_id(&mut request, open.as_mut());
                     continue;
                 }
                 // Without a write sequence ID, an earlier attempt may have taken effect or may
@@ -197,11 +200,11 @@ impl Writes {
                 // A new leader hears from the other members almost immediately unless they are
                 // down.
                 ProposalResult::NotDone(NOT_DONE_UNHEARD)
-                    if !perhaps_done && patience.has_passed() =>
+                    if !perhaps_done && time_limit.has_passed() =>
                 {
                     return Err(NotDone::MixedReleases.into());
                 }
-                ProposalResult::NotDone(_) if !perhaps_done && patience.has_passed() => {
+                ProposalResult::NotDone(_) if !perhaps_done && time_limit.has_passed() => {
                     return Err(self.why_no_leader().into());
                 }
                 ProposalResult::NotDone(_) => {}
@@ -220,19 +223,19 @@ impl Writes {
 
     /// Allocates a write sequence ID. Returns `None` until every member supports them.
     fn open_write(&self) -> Option<OpenWrite<'_>> {
-        let has_tickets = self.local.view.read().has_level(codec::TICKETS_LEVEL);
-        has_tickets.then(|| self.local.open_writes.open())
+        let has_sequence_ids = self.local.view.read().has_level(codec::SEQUENCE_IDS_LEVEL);
+        has_sequence_ids.then(|| self.local.open_writes.open())
     }
 
     /// Encodes the request as a new write, with a new sequence ID if they are in use.
-    fn with_new_ticket<'a>(
+    fn with_new_sequence_id<'a>(
         &'a self,
         request: &mut Request,
         open: Option<&mut OpenWrite<'a>>,
     ) -> Bytes {
         if let Some(open) = open {
             *open = self.local.open_writes.open();
-            request.ticket = Some(open.ticket);
+            request.sequence_id = Some(open.sequence_id);
         }
         codec::encode(request).into()
     }
@@ -267,7 +270,7 @@ impl Writes {
     /// Commits a no-op entry to propagate the leader's time to all nodes.
     pub(crate) async fn carry_time(&self) -> Result<(), ProposeError> {
         self.propose(
-            dice::command_id(),
+            random::command_id(),
             Command::DeleteExpired(DeleteExpired { max: 0 }),
         )
         .await

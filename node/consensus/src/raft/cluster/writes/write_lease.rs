@@ -32,8 +32,8 @@ pub(super) async fn wait_for_write_lease(local: &Local, raft: &Raft) {
     if !has_ended() {
         return;
     }
-    let patience = Duration::from_millis(2 * local.farthest_voter_ms());
+    let time_limit = Duration::from_millis(2 * local.farthest_voter_ms());
     let mut changes = raft.metrics();
     let renewed = async { while has_ended() && changes.changed().await.is_ok() {} };
-    let _ = timeout(patience, renewed).await;
+    let _ = timeout(time_limit, renewed).await;
 }

@@ -14,7 +14,7 @@ use crate::raft::peers::wire::{
 use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, Request};
-use curfew_model::domain::Moment;
+use curfew_model::domain::Timestamp;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::WriteResult;
@@ -342,7 +342,7 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 }
 
 /// Whether the leader must reject the request while its disk is full.
-fn needs_disk_space(local: &Local, body: &[u8], now: Moment) -> bool {
+fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
     codec::decode::<Request>(body).map_or(true, |request| {
         local.view.read().grows_with(&request.command, now)
     })
@@ -396,10 +396,10 @@ mod tests {
         let request = |command| {
             codec::encode(&Request {
                 id: CommandId([1; 16]),
-                drawn_at: Moment(1),
+                drawn_at: Timestamp(1),
                 command,
                 idempotency: None,
-                ticket: None,
+                sequence_id: None,
             })
         };
         let (old, new) = (

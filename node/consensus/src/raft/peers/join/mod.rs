@@ -481,7 +481,7 @@ pub(crate) async fn check_address(
 mod tests {
     use super::*;
     use crate::raft::testing::{Plan, TestNode, invitation, new_node};
-    use curfew_platform::dice;
+    use curfew_platform::random;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn single_use_invitation_admits_only_one_node() {
@@ -516,7 +516,7 @@ mod tests {
         let mut code = invitation(&member, 1).await;
         code.addresses.insert(0, empty.peer.clone());
         let nowhere = Applicant {
-            store_uuid: dice::store_uuid(),
+            store_uuid: random::store_uuid(),
             peer: "127.0.0.1:1".to_owned(),
             api: "127.0.0.1:7400".to_owned(),
         };
@@ -536,7 +536,7 @@ mod tests {
             .expect("admitted");
         let again = NewNode {
             key: NodeKey::generate(),
-            store_uuid: dice::store_uuid(),
+            store_uuid: random::store_uuid(),
             peer: first.peer,
             api: first.api,
         };

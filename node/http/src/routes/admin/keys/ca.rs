@@ -8,7 +8,7 @@ use curfew_crypto::ca;
 use curfew_crypto::secret::hex;
 use curfew_model::as_text::AsText;
 use curfew_model::command::Command;
-use curfew_model::domain::{Ca, CaChange, CaRing, Moment, OtherCa};
+use curfew_model::domain::{Ca, CaChange, CaRing, OtherCa, Timestamp};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -34,8 +34,8 @@ pub struct CaShape {
     pub state: String,
     /// The SHA-256 of the certificate, in hexadecimal.
     pub fingerprint: String,
-    pub created_at: AsText<Moment>,
-    pub expires_at: AsText<Moment>,
+    pub created_at: AsText<Timestamp>,
+    pub expires_at: AsText<Timestamp>,
     /// Whether this is the CA that clients should trust, which `/ca.pem` returns.
     pub trusted: bool,
     pub pem: String,
@@ -80,7 +80,7 @@ impl ReadRequest for ShowCa {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<CaList, Problem> {
+    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<CaList, Problem> {
         Ok(CaList::from_state(state))
     }
 

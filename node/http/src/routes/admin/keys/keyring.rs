@@ -8,7 +8,7 @@ use actix_web::HttpResponse;
 use curfew_model::as_text::AsText;
 use curfew_model::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
 use curfew_model::domain::{
-    Keyring, LogIndex, Moment, SigningKeyRecord, SigningKeyState, check_reason,
+    Keyring, LogIndex, SigningKeyRecord, SigningKeyState, Timestamp, check_reason,
 };
 use curfew_service::actors::Successor;
 use curfew_service::error::{Problem, problems};
@@ -55,7 +55,7 @@ impl ReadRequest for ListSigningKeys {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<KeyringShape, Problem> {
+    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<KeyringShape, Problem> {
         Ok(KeyringShape::from_state(state))
     }
 
@@ -272,7 +272,7 @@ pub struct KeyringChanged {
 pub struct KeyringShape {
     pub generation: u64,
     /// When the leader will rotate the signing key automatically.
-    pub next_rotation_at: Option<AsText<Moment>>,
+    pub next_rotation_at: Option<AsText<Timestamp>>,
     pub keys: Vec<SigningKey>,
 }
 
@@ -281,13 +281,13 @@ pub struct SigningKey {
     pub kid: String,
     pub alg: String,
     pub state: String,
-    pub created_at: AsText<Moment>,
+    pub created_at: AsText<Timestamp>,
     /// When the key started signing. For the next key, this is the earliest time at which it can be
     /// rotated in without `force`.
-    pub signs_from: Option<AsText<Moment>>,
-    pub signed_until: Option<AsText<Moment>>,
-    pub unpublished_at: Option<AsText<Moment>>,
-    pub retires_at: Option<AsText<Moment>>,
+    pub signs_from: Option<AsText<Timestamp>>,
+    pub signed_until: Option<AsText<Timestamp>>,
+    pub unpublished_at: Option<AsText<Timestamp>>,
+    pub retires_at: Option<AsText<Timestamp>>,
     pub max_jwt_ttl_seconds: u64,
 }
 
@@ -308,7 +308,7 @@ impl KeyringShape {
 }
 
 impl SigningKey {
-    fn from_record(key: &SigningKeyRecord, next_signs_from: Option<Moment>) -> Self {
+    fn from_record(key: &SigningKeyRecord, next_signs_from: Option<Timestamp>) -> Self {
         let is_next = matches!(key.state, SigningKeyState::Next(()));
         Self {
             kid: key.kid.clone(),

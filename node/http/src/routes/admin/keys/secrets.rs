@@ -116,7 +116,7 @@ impl KeyRewrap {
     /// Proposes entries sequentially until this node finds no more values of this kind.
     async fn move_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
         let (cluster, mut from) = (&call.shared.cluster, 0);
-        while let Some((command, next)) = walk(call, move |ring, read| {
+        while let Some((command, next)) = scan_encrypted(call, move |ring, read| {
             rewrap::next_command(ring, kind, from, |from| read(kind, from))
         })
         .await?
@@ -189,7 +189,7 @@ impl WriteRequest for KeyRewrap {
         let not_first = not_first(call)
             .await
             .map_err(|problem| partly_done(&problem))?;
-        let encrypted = walk(call, |ring, read| rewrap::count(Some(ring), read)).await?;
+        let encrypted = scan_encrypted(call, |ring, read| rewrap::count(Some(ring), read)).await?;
         let obstacles = self.obstacles(not_first, &encrypted);
         let keyring = call.shared.cluster.view().read().keyring().clone();
         let secret_id = still_there("the signing key", keyring.signing())?
@@ -237,14 +237,14 @@ async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
 }
 
 /// Scans the encrypted values on a blocking thread, holding the state lock for one slice at a time.
-async fn walk<T: Send + 'static>(
+async fn scan_encrypted<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedSlice) -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let (ring, cluster) = (call.shared.secrets.clone(), &call.shared.cluster);
     let (view, now) = (cluster.view().clone(), cluster.now());
-    let walk = move || work(&ring, &|kind, from| view.read().encrypted(kind, from, now));
-    let result = tokio::task::spawn_blocking(walk).await;
+    let scan_encrypted = move || work(&ring, &|kind, from| view.read().encrypted(kind, from, now));
+    let result = tokio::task::spawn_blocking(scan_encrypted).await;
     result.map_err(|_| NotDone::Draining.into())
 }
 

@@ -14,11 +14,11 @@ use curfew_consensus::raft::Holders;
 use curfew_crypto::secret::hex;
 use curfew_crypto::tokens::first_keyring;
 use curfew_model::as_text::AsText;
-use curfew_model::command::{Command, EndStolen, GivenAway, GivenAwayCounts, LISTED_MAX};
+use curfew_model::command::{Command, GivenAway, GivenAwayCounts, LISTED_MAX, RevokeExposed};
 use curfew_model::domain::{
-    EncryptedKind, Keyring, LogIndex, Moment, SecretHash, SessionStatus, decode_exact,
+    EncryptedKind, Keyring, LogIndex, SecretHash, SessionStatus, Timestamp, decode_exact,
 };
-use curfew_platform::dice;
+use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::rewrap;
 use curfew_service::scope::{ApiScope, ApiScopes};
@@ -58,7 +58,7 @@ pub struct SecretReplaced {
     /// The ID of the new cluster secret, which is this node's first secret.
     pub secret_id: String,
     /// When the old secret was replaced, or `null` if it has not been replaced yet.
-    pub replaced_at: Option<AsText<Moment>>,
+    pub replaced_at: Option<AsText<Timestamp>>,
     /// Whether this request performed the replacement, in which case its root API key is valid.
     pub by_this_request: bool,
     /// What was revoked or, in a dry run, would be revoked.
@@ -213,8 +213,8 @@ impl WriteRequest for ReplaceSecret {
             return Err(self.show(call, is_done, None)?.into());
         };
         let keyring = new_keyring(call).await?;
-        let api_key_filler = (!self.keep_api_keys).then(|| SecretHash(dice::bytes()));
-        let command = EndStolen {
+        let api_key_filler = (!self.keep_api_keys).then(|| SecretHash(random::bytes()));
+        let command = RevokeExposed {
             secret_id,
             keyring,
             root_key,
@@ -222,7 +222,9 @@ impl WriteRequest for ReplaceSecret {
             api_key_filler,
             given_away,
         };
-        let proposed = call.service().propose(Command::EndStolen(command), None);
+        let proposed = call
+            .service()
+            .propose(Command::RevokeExposed(command), None);
         let written = AppliedWrite::from_done(proposed.await.map_err(not_replaced)?)?;
         tracing::warn!(
             target: LOG_TARGET,
@@ -413,7 +415,7 @@ async fn new_keyring(call: &Call) -> Result<Keyring, Problem> {
     let (ring, now, nonces) = (
         call.shared.secrets.clone(),
         call.shared.cluster.now(),
-        [dice::bytes(), dice::bytes()],
+        [random::bytes(), random::bytes()],
     );
     let policy = call.shared.cluster.view().read().policy().clone();
     let made =

@@ -17,7 +17,7 @@ pub(crate) use change::PolicyRequest;
 use curfew_model::command::{
     Command, Outcome, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use curfew_model::domain::{JwtTyp, LogIndex, Moment, Policy, PolicyInForce, SigningKeyRecord};
+use curfew_model::domain::{JwtTyp, LogIndex, Policy, PolicyInForce, SigningKeyRecord, Timestamp};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::sessions::versions::Expected;
 use curfew_service::write::AppliedWrite;
@@ -48,7 +48,7 @@ impl ReadRequest for ShowPolicy {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<CurrentPolicy, Problem> {
+    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<CurrentPolicy, Problem> {
         CurrentPolicy::from_state(state)
     }
 

@@ -5,7 +5,7 @@ use super::change::besides;
 use super::settings::{ShownSettings, schemas};
 use super::values::TypName;
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{JwtTyp, Lingering, Moment, Policy, PolicyInForce};
+use curfew_model::domain::{JwtTyp, Lingering, Policy, PolicyInForce, Timestamp};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 pub struct PolicyAnswer<Settings = Map<String, Value>> {
     pub policy: Settings,
     pub version: u64,
-    pub since: AsText<Moment>,
+    pub since: AsText<Timestamp>,
     /// Wider bounds from earlier policies that are still in effect.
     pub lingering: Vec<LingeringShape>,
     pub position: String,
@@ -97,7 +97,7 @@ pub(super) fn changed(from: &Policy, to: &Policy) -> Vec<SettingChanged> {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct LingeringShape {
-    pub until: AsText<Moment>,
+    pub until: AsText<Timestamp>,
     pub leeway_seconds: u64,
     pub max_staleness_ms: u64,
 }
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn policy_is_shown_with_configuration_names() {
         let shown = json!(PolicyAnswer::new(
-            &PolicyInForce::first(Policy::default(), Moment(1_000)),
+            &PolicyInForce::first(Policy::default(), Timestamp(1_000)),
             "https://id.example",
             JwtTyp::AccessToken(()),
             AuditLimits {

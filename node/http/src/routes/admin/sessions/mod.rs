@@ -10,7 +10,7 @@ use crate::request::handler::ReadRequest;
 use crate::routes::sessions::device::{FoundDevice, SessionDevice};
 use crate::routes::sessions::input;
 use actix_web::HttpResponse;
-use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
+use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::find;
@@ -43,7 +43,7 @@ impl ReadRequest for ShowDevice {
         find::id_of(&call.part("session_id")?).map(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundDevice, Problem> {
+    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundDevice, Problem> {
         let found = call.service().session(state, self.0, now)?;
         Ok(FoundDevice::new(state, found.session, now))
     }
@@ -77,7 +77,7 @@ struct Listing {
     wants_active: bool,
     limit: usize,
     below: LogIndex,
-    now: Moment,
+    now: Timestamp,
     found: Vec<FoundDevice>,
     counts: SessionCounts,
 }

@@ -5,7 +5,7 @@ use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
 use crate::routes::admin::scan::{self, SessionScan};
 use actix_web::HttpResponse;
-use curfew_model::domain::{CONSOLE_CLIENT_ID, Moment};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, Timestamp};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
@@ -55,7 +55,7 @@ struct UserMatch {
     ended_sessions: u64,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
-    last_seen_at: Moment,
+    last_seen_at: Timestamp,
 }
 
 /// The sessions from an IP address. Counting stops at 100,000.
@@ -163,7 +163,7 @@ fn write_lower_case(text: &str, lower: &mut String) {
 }
 
 /// `None` if the last record of the user was deleted during the scan.
-fn count_user(scan: &SessionScan, user_id: String, now: Moment) -> Option<UserMatch> {
+fn count_user(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<UserMatch> {
     let counts = scan.view.read().count_sessions_of_user(&user_id, now);
     (counts.active + counts.ended > 0).then_some(UserMatch {
         user_id,
@@ -174,7 +174,7 @@ fn count_user(scan: &SessionScan, user_id: String, now: Moment) -> Option<UserMa
 }
 
 /// `None` if no session has the address.
-fn count_address(scan: &SessionScan, address: IpAddr, now: Moment) -> Option<AddressMatch> {
+fn count_address(scan: &SessionScan, address: IpAddr, now: Timestamp) -> Option<AddressMatch> {
     let mut counts = SessionCounts::default();
     scan.at_address(address, |state, session| {
         counts.add(&session, &state.session_status(&session, now));
