@@ -30,7 +30,7 @@ jobs:
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-pip python3-venv
       - run: .ci/run
-      - run: scripts/interop console stories suite providers aspnet pack helm leases rustdoc
+      - run: scripts/interop console applications suite providers aspnet pack helm leases rustdoc
         env:
           CURFEW_FORBID_SKIPS: 1
 

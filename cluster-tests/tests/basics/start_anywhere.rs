@@ -16,7 +16,7 @@ const STARTS_PER_NODE: usize = 40;
 #[test]
 fn start_anywhere_authenticate_anywhere() {
     let cluster = TestCluster::formed("start_anywhere", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let start_and_check = |from: u64| {
         let session = client.start_with_retry(from, "ada");
         for node in (1..=3).map(|step| (from + step - 1) % 3 + 1) {

@@ -32,7 +32,7 @@ fn far_nodes_keep_their_leader() {
     move_apart();
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let status = || {
         let answer = client.ask_admin(1, "GET", "/admin/v1/cluster", None);
         answer.expect("an answer").body
@@ -90,7 +90,7 @@ fn far_learner_serves_its_region() {
             .production_timers()
             .redis(&[]),
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let demote = "/admin/v1/cluster/members/4/demote";
     client.admin(1, "POST", demote, None).done("the demotion");
     // After a restart, it knows no distance, and its first connection takes longer than a request may wait.

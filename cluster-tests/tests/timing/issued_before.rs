@@ -28,7 +28,7 @@ const STARTERS: usize = 24;
 #[test]
 fn wide_revocation_makes_no_node_stale() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("issued_before", 3).production_timers());
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let leader = cluster.wait_leader();
     let follower = cluster.a_follower();
     let feed = cluster.follow(follower, None, "");

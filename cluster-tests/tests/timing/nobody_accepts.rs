@@ -42,7 +42,7 @@ const TRIES_OF_A_VERIFIER_MIN: usize = 100;
 #[test]
 fn what_was_revoked_everywhere_is_accepted_nowhere() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("nobody_accepts", 3).production_timers());
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     let (well, slow, cut) = (
         ProxiedVerifier::ready(&cluster, 1),
         ProxiedVerifier::ready(&cluster, 2),

@@ -52,7 +52,7 @@ fn nodes_are_upgraded_one_by_one() {
     (1..=3).for_each(as_earlier);
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let change = |node: u64| {
         let new = json!({"session_data_max_bytes": 1024});
         client.admin(node, "PATCH", "/admin/v1/policy", Some(&new))

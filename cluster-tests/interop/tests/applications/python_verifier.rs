@@ -46,7 +46,7 @@ fn python_verifier_survives_leader_kills() {
 
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("python_verifier", 3).production_timers());
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "ada"))
         .collect();

@@ -34,7 +34,7 @@ fn console_finds_and_keeps_its_place() {
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("addresses", 1).settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let console = format!("http://{}/console", cluster.admin(1));
     browser.go(&console);
     sign_in(

@@ -22,7 +22,7 @@ const EARLIER: u64 = 13;
 
 fn cluster_seen_by(cluster: &TestCluster, node: u64) -> Value {
     let answer = cluster
-        .client("story")
+        .client("test")
         .ask_admin(node, "GET", "/admin/v1/cluster", None)
         .expect("an answer");
     assert_eq!(answer.status, 200, "{:?}", answer.body);
@@ -80,7 +80,7 @@ fn members_say_how_fresh_they_are() {
     cluster.all_fresh();
     shows_fresh(&cluster, &json!([true, true, true]));
     names_earlier_releases(&cluster, &json!([3]));
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(3, "ada");
     client.revoke_with_retry(1, &session);
 

@@ -45,7 +45,7 @@ fn dangerous_dialogs_need_more_than_enter() {
             .redis(&[])
             .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions: Vec<_> = (0..USERS)
         .map(|user| client.start_with_retry(1, &format!("user-{user}")))
         .collect();

@@ -165,7 +165,7 @@ fn shows_escapes(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     ));
     assert_eq!(wrong, json!([]));
 
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let device =
         json!({"attributes": {"device_name": "Mac\u{200b}Book", "a\u{2066}": "b\u{3164}"}});
     let evil = client.start_with(1, "evil\u{202e}gnp.exe", device);

@@ -41,7 +41,7 @@ fn readers_see_100000_users_and_change_none() {
         ClusterPlan::new("many_sessions", 1)
             .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
     client
         .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))

@@ -86,7 +86,7 @@ fn console_shows_and_ends_sessions() {
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("tour", 3).settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
 
     browser.go(&format!("http://{}/console", cluster.admin(1)));
     browser.sees("Sign in");

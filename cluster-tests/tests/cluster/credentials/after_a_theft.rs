@@ -37,7 +37,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
     let mut cluster = TestCluster::planned(ClusterPlan::new("after_a_theft", 3).spares(1));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(2, "ada");
     let login = json!({"user_id": "eve"});
     let keyed = client
@@ -140,7 +140,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
     ];
     refused_everywhere(&cluster, &old_root_key, &sessions);
     purged(&cluster, index);
-    let young = cluster.client("story").start_with_retry(1, "ada");
+    let young = cluster.client("test").start_with_retry(1, "ada");
     wait_until("the verifier accepts a JWT of the new key", || {
         verifier
             .verify(&young.jwt)
@@ -332,7 +332,7 @@ fn run(command: &mut Command) -> (bool, String) {
 #[track_caller]
 fn refused_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[&Value]) {
     let (client, thief) = (
-        cluster.client("story"),
+        cluster.client("test"),
         cluster.client("thief").with_key(old_root_key),
     );
     for node in 1..=3 {
@@ -355,7 +355,7 @@ fn refused_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[
 
 #[track_caller]
 fn accepted_everywhere(cluster: &TestCluster, session: &StartedSession) {
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     (1..=3).for_each(|node| {
         assert!(
             client

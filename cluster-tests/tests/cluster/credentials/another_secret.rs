@@ -29,7 +29,7 @@ const REWRAP: &str = "/admin/v1/secrets/rewrap";
 fn secret_changes_without_a_refused_request() {
     let rng = Rng::of_this_run("another_secret");
     let cluster = TestCluster::formed_as(ClusterPlan::new("another_secret", 3).redis(&[]));
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(1, "held-throughout");
     load::with_clients(&cluster, &rng, 2, &[1, 2, 3], || {
         restart(&cluster, 1, &[NEW, OLD]);
@@ -159,7 +159,7 @@ fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
 #[test]
 fn wrong_secret_is_refused_with_its_reason() {
     let cluster = TestCluster::formed("another_secret-wrong", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(1, "ada");
     for node in 1..=3 {
         restart(&cluster, node, &[OLD, NEW]);

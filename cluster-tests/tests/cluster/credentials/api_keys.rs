@@ -104,7 +104,7 @@ fn every_node_knows_the_same_api_keys() {
     );
     cluster.start_all();
     cluster.all_fresh();
-    let root = cluster.client("story");
+    let root = cluster.client("test");
     let scenario = ApiKeyCluster { cluster, root };
     let (first, second, third) = rotated_under_a_leader_kill(&scenario);
     let streaming = revoked_with_streams(&scenario);
@@ -223,7 +223,7 @@ const TRIES: u64 = 60;
 #[test]
 fn changes_of_api_keys_count_everywhere_at_once() {
     let cluster = TestCluster::formed("api_keys-at-once", 3);
-    let root = cluster.client("story");
+    let root = cluster.client("test");
     let scenario = ApiKeyCluster { cluster, root };
     let path = "/v1/users/ada/sessions";
     for at in 0..TRIES {

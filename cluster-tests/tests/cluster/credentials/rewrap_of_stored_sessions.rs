@@ -36,7 +36,7 @@ fn rewrap_is_complete_or_says_why_not() {
 
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW, OLD]));
     let theft = json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let refused = wait_until("the cluster has a leader", || {
         match client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft)) {
             Ok(answer) if answer.status != 503 => Ok(answer),

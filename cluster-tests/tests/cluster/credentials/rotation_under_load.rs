@@ -36,7 +36,7 @@ fn rotation_refuses_nobody() {
     cluster.start_all();
     cluster.all_fresh();
     let beginning = fetch(&cluster, 1);
-    let signer = kid_of(&cluster.client("story").start_with_retry(1, "ada").jwt);
+    let signer = kid_of(&cluster.client("test").start_with_retry(1, "ada").jwt);
     let follower = cluster.follow(2, None, "");
     let (over, seen) = (
         AtomicBool::new(false),

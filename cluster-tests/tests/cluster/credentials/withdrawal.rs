@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 #[test]
 fn withdrawal_refuses_the_jwts_of_one_key() {
     let cluster = TestCluster::formed("withdrawal", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let old: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "ada"))
         .collect();

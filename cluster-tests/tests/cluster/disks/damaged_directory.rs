@@ -23,7 +23,7 @@ fn damaged_or_foreign_directory_stops_the_node() {
     let cluster = TestCluster::planned(ClusterPlan::new("damaged_directory", 1).spares(1));
     cluster.start(1);
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions: Vec<_> = (0..20).map(|_| client.start_with_retry(1, "ada")).collect();
     refuses(
         cluster.config_file(2),

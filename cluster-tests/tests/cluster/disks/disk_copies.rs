@@ -24,7 +24,7 @@ const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
 #[test]
 fn no_copied_disk_revives_a_session() {
     let cluster = TestCluster::formed("disk_copies", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let ann = client.start_with_retry(1, "ann");
 
     stop(&cluster, &[1, 2, 3]);

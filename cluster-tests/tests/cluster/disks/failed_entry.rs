@@ -144,7 +144,7 @@ fn cluster_goes_on_without_a_failing_task() {
     let plan = ClusterPlan::new("failed_task", 3).spares(2);
     let scenario = Scenario::new(plan, 5, (PANIC, "Expire"));
     let (node, cluster) = (scenario.form(), &scenario.cluster);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
     let acknowledged = client.revoke_with_retry(node, &revoked).index;
     let expiring = client.start_with(node, "eve", json!({"ttl_seconds": 1}));
@@ -226,7 +226,7 @@ fn g5_entries_before_the_failing_one_stay() {
     let cluster = &scenario.cluster;
     scenario.write_only_on_request();
     let leader = scenario.form();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let [before, after] = ["ada", "ann"].map(|user| client.start_with_retry(leader, user));
     let (key_id, secret) = scenario.create_key(leader);
     let path = format!("/admin/v1/api-keys/{key_id}");
@@ -325,7 +325,7 @@ fn single_node_gets_past_an_undecodable_entry() {
     let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
     let scenario = Scenario::new(plan, 1, fault);
     let (node, cluster) = (scenario.form(), &scenario.cluster);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(node, "ada");
     crate::snapshot_and_purge(cluster, &[node]);
     let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
@@ -360,7 +360,7 @@ fn g5_uncommitted_log_is_refused() {
         .filter(|node| *node != leader)
         .for_each(|node| cluster.kill(node));
     std::thread::scope(|scope| {
-        scope.spawn(|| cluster.client("story").start(leader, "ada"));
+        scope.spawn(|| cluster.client("test").start(leader, "ada"));
         wait_for("the leader has appended the login", || {
             (log_end() >= index).then_some(())
         });
@@ -379,7 +379,7 @@ fn killed_recovery_loses_nothing() {
     let plan = ClusterPlan::new("killed_recovery", 1);
     let scenario = Scenario::new(plan, 1, (PANIC, "RevokeApiKey"));
     let (node, cluster) = (scenario.form(), &scenario.cluster);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
     client.revoke_with_retry(node, &revoked);
     let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
@@ -424,7 +424,7 @@ fn disabled_tasks_write_nothing() {
     cluster.all_fresh();
 
     // Work for the tasks: a used API key and session, an expiry, a wide revocation, and its audit record.
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let idle = client.start_with(1, "ada", json!({"idle_timeout_seconds": 2}));
     let idle = idle.done("a login");
     client.start_with_retry(1, "bob");

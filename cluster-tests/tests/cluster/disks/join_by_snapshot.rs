@@ -24,7 +24,7 @@ fn join_from_nothing_by_snapshot() {
     );
     cluster.start_all();
     let leader = cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions: Vec<StartedSession> = (0..30)
         .map(|at| client.start_with_retry(1 + at % 3, "ada"))
         .collect();
@@ -80,7 +80,7 @@ fn snapshot_is_sent_again_after_a_silent_loss() {
     let cluster = TestCluster::planned(plan.settings(crate::SHORT_LOG));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     for user in 0..50 {
         let body = json!({"claims": {"note": format!("{user:2000}")}});
         client.start_with(1, "ada", body).done("a start");

@@ -94,7 +94,7 @@ fn survivor_goes_on_alone() {
     let cluster = TestCluster::planned(ClusterPlan::new("lost_majority", 3).spares(2));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let mut sessions: Vec<StartedSession> = (0..9)
         .map(|at| client.start_with_retry(1 + at % 3, "ada"))
         .collect();

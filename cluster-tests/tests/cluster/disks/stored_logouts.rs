@@ -59,7 +59,7 @@ fn loss_of_one_writer_leaves_no_gap() {
         let lacks = (1..=3).find(|id| !cluster.log(*id).contains("a backup was made"));
         lacks.map_or(Ok(()), |id| Err(cluster.log(id)))
     });
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions = ["ada", "bob", "cai", "dan"].map(|user| client.start_with_retry(leader, user));
     cluster.run_command(&[
         "backup",

@@ -20,7 +20,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(500);
 #[test]
 fn each_acknowledged_write_was_synced_on_a_majority() {
     let cluster = TestCluster::formed("sync_is_real-a", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     for _ in 0..10 {
         let before = [1, 2, 3].map(|node| cluster.metric(node, SYNCS));
         client.start_with_retry(1, "ada");
@@ -41,7 +41,7 @@ fn an_acknowledgement_waits_for_the_disk() {
         return test_support::skip("strace is not installed, or has no right to trace");
     }
     let cluster = TestCluster::formed("sync_is_real-b", 1);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     client.start_with_retry(1, "ada");
     let inject = format!(
         "--inject=fdatasync,fsync:delay_enter={}",

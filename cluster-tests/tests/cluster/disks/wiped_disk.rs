@@ -23,7 +23,7 @@ fn wiped_disk_cannot_take_part() {
     let cluster = TestCluster::planned(ClusterPlan::new("wiped_disk", 3).spares(1));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let probe = cluster
         .client("probe")
         .without_retries()

@@ -15,7 +15,7 @@ use serde_json::json;
 #[test]
 fn any_node_takes_an_acknowledgement() {
     let cluster = TestCluster::formed("ack_on_any_node", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let verifier = cluster.follow(1, None, "ack=1&stale=fail_closed");
     let hello = verifier.wait("hello", |received| {
         received

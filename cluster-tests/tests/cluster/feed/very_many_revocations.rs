@@ -65,8 +65,8 @@ fn many_revocations_arrive_exactly_once() {
     );
     assert!(revoked.len() as u64 >= wanted);
 
-    let last = cluster.client("story").start_with_retry(1, "last");
-    let last = cluster.client("story").revoke_with_retry(2, &last);
+    let last = cluster.client("test").start_with_retry(1, "last");
+    let last = cluster.client("test").revoke_with_retry(2, &last);
     let received = subscribers.map(|subscriber| {
         subscriber.wait_index(last.index);
         subscriber.received()

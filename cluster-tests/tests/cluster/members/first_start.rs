@@ -93,7 +93,7 @@ fn one_cluster(cluster: &TestCluster) {
             .all(|it| it.members.iter().filter(|it| it.voter).count() == 3),
         "{statuses:?}"
     );
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(3, "ada");
     assert!((1..=3).all(|node| {
         client

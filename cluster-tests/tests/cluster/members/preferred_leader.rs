@@ -10,7 +10,7 @@ fn leader_moves_to_the_preferred_node() {
     cluster.sets(3, "CURFEW__RAFT__LEADER_PRIORITY", "1");
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     wait_for("node 1 leads", || {
         let to = json!({"node_id": 1});
         client

@@ -50,7 +50,7 @@ fn shown(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
 }
 
 fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
-    let client = cluster.client("story").without_retries();
+    let client = cluster.client("test").without_retries();
     let session = client.start_with_retry(lonely, "ada");
     let subscriber = cluster.follow_only(lonely, Some(&session.position));
     subscriber.wait_index(session.index);
@@ -95,7 +95,7 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
     assert_eq!(shown(cluster, lonely, &cookie), 200);
     assert!(
         cluster
-            .client("story")
+            .client("test")
             .authenticate(lonely, &session, ReadLevel::Local)
             .is_no("session_revoked")
     );

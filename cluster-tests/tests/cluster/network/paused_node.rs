@@ -22,7 +22,7 @@ fn resumed_node_accepts_no_revoked_session() {
 }
 
 fn pause_and_revoke(cluster: &TestCluster, sleeper: u64, level: ReadLevel) {
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(sleeper, "ada");
     assert!(client.authenticate(sleeper, &session, level).is_active());
 

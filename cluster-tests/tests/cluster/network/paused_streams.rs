@@ -15,7 +15,7 @@ use cluster_tests::service::ServiceProcess;
 #[test]
 fn paused_sidecar_keeps_its_stream() {
     let cluster = TestCluster::formed("paused_streams-s", 1);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sidecar = sidecar(&cluster, &[1]);
     let [ended, active] = ["ada", "eve"].map(|user| client.start_with_retry(1, user));
     accepts(&sidecar, &ended);
@@ -39,7 +39,7 @@ fn paused_sidecar_keeps_its_stream() {
 fn paused_node_keeps_its_streams() {
     let cluster = TestCluster::formed("paused_streams-n", 1);
     let sidecar = sidecar(&cluster, &[1]);
-    let session = cluster.client("story").start_with_retry(1, "ada");
+    let session = cluster.client("test").start_with_retry(1, "ada");
     accepts(&sidecar, &session);
 
     cluster.pause(1);
@@ -54,7 +54,7 @@ fn paused_node_keeps_its_streams() {
 fn paused_node_is_left_for_a_fresh_one() {
     let cluster = TestCluster::formed("paused_streams-f", 3);
     let sidecar = sidecar(&cluster, &[1, 2, 3]);
-    let session = cluster.client("story").start_with_retry(1, "ada");
+    let session = cluster.client("test").start_with_retry(1, "ada");
     accepts(&sidecar, &session);
 
     let paused = followed(&cluster, &sidecar);

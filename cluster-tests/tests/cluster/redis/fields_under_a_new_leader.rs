@@ -16,7 +16,7 @@ const SESSIONS: u64 = 4_000;
 
 /// Repeats a request while the cluster has no leader.
 fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     wait_until(path, || {
         match client.ask_admin(node, "POST", path, Some(body)) {
             Ok(answer) if answer.status < 300 && !answer.text.contains("\"retry\"") => {
@@ -29,7 +29,7 @@ fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
 
 fn report(cluster: &TestCluster, node: u64) -> Value {
     let status = cluster
-        .client("story")
+        .client("test")
         .ask_admin(node, "GET", "/admin/v1/cluster", None);
     let mut status: Value = serde_json::from_str(&status.expect("the status").text).expect("JSON");
     status["stored_sessions"][0].take()

@@ -106,7 +106,7 @@ fn revoked_while_saved(
 
 /// The idempotency key keeps a delayed first attempt from revoking the next login.
 fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
-    let (client, body) = (cluster.client("story"), json!({"user_id": user}));
+    let (client, body) = (cluster.client("test"), json!({"user_id": user}));
     let idempotency_key = format!("revoke-{key}");
     let headers = [("Idempotency-Key", idempotency_key.as_str())];
     wait_until("a revocation", || {

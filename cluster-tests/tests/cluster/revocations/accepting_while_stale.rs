@@ -49,7 +49,7 @@ fn unbounded(revoked: &AckedRevocation, node: u64) -> Vec<Value> {
 #[test]
 fn stale_accepting_verifier_is_always_named() {
     let cluster = TestCluster::formed("accepting_while_stale", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     let node = cluster.a_follower();
     let asked = (1..=3).find(|it| *it != node).expect("another");
     cluster.kill(node);

@@ -73,7 +73,7 @@ fn waited_for(revoked: &AckedRevocation, why: &str) -> Vec<u64> {
 #[test]
 fn confirmation_is_early_when_all_acknowledge() {
     let cluster = TestCluster::formed("confirmed_everywhere-a", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     settled(&client, 1);
     let verifiers: Vec<AckingSubscriber> = (1..=3)
         .map(|node| AckingSubscriber::on(&cluster, node))
@@ -127,7 +127,7 @@ fn confirmation_is_early_when_all_acknowledge() {
 #[test]
 fn moved_verifier_also_counts_at_its_old_node() {
     let cluster = TestCluster::formed("confirmed_everywhere-b", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     settled(&client, 3);
     let verifier = AckingSubscriber::on(&cluster, 1);
     verifier.wait_hello(1);
@@ -154,7 +154,7 @@ fn moved_verifier_also_counts_at_its_old_node() {
 #[test]
 fn confirmation_names_the_paused_node() {
     let cluster = TestCluster::formed("confirmed_everywhere-c", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     let home = cluster.wait_leader();
     let verifier = AckingSubscriber::on(&cluster, home);
     verifier.wait_hello(1);
@@ -209,7 +209,7 @@ fn confirmation_names_the_paused_node() {
 #[test]
 fn lagging_node_still_hears_the_others() {
     let cluster = TestCluster::formed("confirmed_everywhere-f", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     settled(&client, 1);
     let other = cluster.a_follower();
     let verifier = AckingSubscriber::on(&cluster, other);
@@ -258,7 +258,7 @@ fn lagging_node_still_hears_the_others() {
 #[test]
 fn confirmation_waits_for_a_restarted_node() {
     let cluster = TestCluster::formed("confirmed_everywhere-d", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     settled(&client, 1);
     let victim = cluster.a_follower();
     cluster.kill(victim);
@@ -281,7 +281,7 @@ fn confirmation_waits_for_a_restarted_node() {
 #[test]
 fn removed_node_counts_until_its_lease_expires() {
     let cluster = TestCluster::formed("confirmed_everywhere-e", 3);
-    let client = cluster.client("story").everywhere();
+    let client = cluster.client("test").everywhere();
     settled(&client, 1);
     let leaver = cluster.a_follower();
     let leader = cluster.wait_leader();

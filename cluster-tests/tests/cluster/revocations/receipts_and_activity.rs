@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 /// Asks on `admin` until the node answers with 200.
 fn ask(cluster: &TestCluster, node: u64, method: &str, path: &str, body: Option<&Value>) -> Value {
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     // A write has one key for all tries.
     let key = format!(
         "receipts_and_activity-{}",

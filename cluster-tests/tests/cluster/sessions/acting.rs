@@ -38,7 +38,7 @@ fn service(cluster: &TestCluster, node: u64) -> Verifier {
 #[test]
 fn acting_session_ends_with_the_actors_own() {
     let cluster = TestCluster::formed("acting", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     cluster.all_fresh();
     let services = [1, 2, 3].map(|node| service(&cluster, node));
     let (staff, ada) = (

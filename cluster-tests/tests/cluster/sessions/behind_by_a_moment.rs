@@ -26,7 +26,7 @@ fn lagging_follower_gives_no_wrong_refusal() {
     cluster.start_all();
     let leader = cluster.all_fresh();
     let scenario = LateFollower {
-        client: cluster.client("story"),
+        client: cluster.client("test"),
         leader,
         follower: cluster.a_follower(),
     };

@@ -20,7 +20,7 @@ const USED_FOR_US: u64 = 8_000_000;
 #[test]
 fn idle_edge() {
     let cluster = TestCluster::formed("idle_edge", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let sessions = std::thread::scope(|scope| {
         let (client, mut nodes) = (&client, (1..=3).cycle());
         let uses = [1, 1, 2, 2, 3, 3].map(|idle| {

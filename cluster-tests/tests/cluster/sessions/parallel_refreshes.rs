@@ -19,7 +19,7 @@ const REFRESHES: u64 = 200;
 #[test]
 fn parallel_refreshes() {
     let cluster = TestCluster::formed("parallel_refreshes", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let session = client.start_with_retry(1, "ada");
     let target = format!("/v1/sessions/{}", session.session);
     let patched = client

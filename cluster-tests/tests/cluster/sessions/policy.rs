@@ -28,7 +28,7 @@ fn policy_is_state() {
     );
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let feeds: Vec<_> = (1..=3)
         .map(|node| cluster.follow_only(node, None))
         .collect();

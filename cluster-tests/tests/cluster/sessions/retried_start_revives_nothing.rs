@@ -88,7 +88,7 @@ fn retried_start_revives_no_revoked_session() {
     cluster.start_all();
     cluster.all_fresh();
     let mut scenario = IdempotentWrites {
-        client: cluster.client("story"),
+        client: cluster.client("test"),
         session: String::new(),
     };
     let started = scenario.start(1);

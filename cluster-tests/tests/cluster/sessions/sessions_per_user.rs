@@ -20,7 +20,7 @@ const LIMIT: usize = 7;
 #[test]
 fn sessions_per_user() {
     let cluster = TestCluster::formed("sessions_per_user", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let limit = |body: Value| crate::change_policy(&cluster, cluster.a_follower(), &body);
 
     limit(json!({"sessions_per_user_max": LIMIT, "sessions_per_user_mode": "evict_oldest"}));

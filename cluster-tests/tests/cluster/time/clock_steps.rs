@@ -20,7 +20,7 @@ const DECADE_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 #[test]
 fn clock_steps_never_resurrect() {
     let cluster = TestCluster::formed("clock_steps", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let (revoked, active) = (
         client.start_with_retry(1, "ada"),
         client.start_with_retry(2, "ada"),
@@ -58,7 +58,7 @@ fn clock_steps_never_resurrect() {
 #[test]
 fn leader_with_a_creeping_clock_hands_over() {
     let cluster = TestCluster::formed("clock_creeps", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let leader = cluster.wait_leader();
     let session = client.start_with(leader, "ada", json!({"ttl_seconds": 120}));
     let session = session.done("a login");

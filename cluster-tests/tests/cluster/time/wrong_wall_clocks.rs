@@ -62,7 +62,7 @@ impl Clock for WrongWall {
 fn forgotten_revocation_never_reopens_a_session() {
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("wrong_wall_clocks", 3).settings(SHORT_LIVES));
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let verifier = |number: u64, wrong: i64| {
         let built = ProxiedVerifier::built(&cluster, number, |it| {
             it.leeway(Duration::ZERO).clock(Arc::new(WrongWall(wrong)))

@@ -82,7 +82,7 @@ fn one_node_reports_on_all() {
     cluster.sets(2, "CURFEW__BACKUP__REVOCATIONS", "false");
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let key = wait_until("the application is added", || {
         let body = json!({"name": "shop"});
         let answer = client.ask_admin(1, "POST", "/admin/v1/applications", Some(&body));

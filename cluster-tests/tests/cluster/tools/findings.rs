@@ -82,7 +82,7 @@ fn few_voters_ends_with_the_third_voter() {
         let path = format!("/admin/v1/cluster/members/{spare}/promote");
         wait_for("the node votes", || {
             cluster
-                .client("story")
+                .client("test")
                 .admin(1, "POST", &path, Some(&json!({})))
                 .ok()
         });

@@ -39,7 +39,7 @@ const TRIES_MIN: usize = 20;
 #[test]
 fn verifier_behind_a_buffer_becomes_stale() {
     let cluster = TestCluster::formed("behind_a_buffer", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
     let (good, bad, later) = (
         client.start_with_retry(1, "good"),

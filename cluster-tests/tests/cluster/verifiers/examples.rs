@@ -82,7 +82,7 @@ impl Services {
 #[test]
 fn example_services_refuse_revoked_sessions_in_time() {
     let cluster = TestCluster::formed("examples", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let services = Services::start(&cluster);
 
     let session = client.start_with_retry(1, "ada");

@@ -69,7 +69,7 @@ fn forward(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
 #[test]
 fn a_sidecar_judges_within_the_bound() {
     let cluster = TestCluster::formed("sidecar", 3);
-    let client = cluster.client("story");
+    let client = cluster.client("test");
     let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
     sidecar.wait("200", |it| it.get("/readyz", &[]));
 
