@@ -3,7 +3,6 @@
 //! Cargo builds `faulty` for the tests of this package. The few tests that need `curfew` or an
 //! example rely on `scripts/test` to build them. `CURFEW_TEST_BIN` selects a different node binary.
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};

@@ -8,7 +8,7 @@ use crate::clock::now_us;
 use crate::history::{HistoryLine, Operation, OperationOutcome, Recorder};
 use crate::http::{HttpAnswer, answer_of, http_client};
 use serde_json::{Value, json};
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use test_support::DEADLINE;

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::ExitStatus;
 use tempfile::TempDir;
 use test_support::DEADLINE;
 use test_support::{Process, clean_command};

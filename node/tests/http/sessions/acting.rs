@@ -176,7 +176,7 @@ fn wrong_actor_is_refused_clearly() {
             json!({"session_token": visitor.text_of("/session_token"), "reason": reason}),
             400,
             "invalid_field",
-            "visitor",
+            "anonymous session",
         ),
         (
             json!({"session_token": ended.token, "reason": reason}),

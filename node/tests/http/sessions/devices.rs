@@ -111,7 +111,7 @@ fn every_other_credential_is_refused_clearly() {
         (
             &visitor.text_of("/session_token"),
             "token_invalid",
-            "visitor",
+            "anonymous session",
         ),
         (&unknown, "session_not_found", "log in"),
     ] {

@@ -312,7 +312,7 @@ mod tests {
             ),
             (
                 "max_staleness_ms",
-                "make 1050",
+                "add up to 1050",
                 Box::new(|it| it.max_staleness_ms = 1_049),
             ),
             (
