@@ -1,7 +1,7 @@
 //! Request admission. Validates the method, query string, API key, scope, and headers, and then
 //! waits until the node has reached the position that the client sent.
 //!
-//! `service/src/identify.rs` identifies the caller.
+//! `service/src/identify/mod.rs` identifies the caller.
 
 use super::body::has_body;
 use super::call::{Call, Effect};
