@@ -2,7 +2,7 @@
 
 import { ENDED, nextStep } from './guide.js';
 import { showConsoleLink, showWaysOn } from './next.js';
-import { showGuide, showProblem, showStory } from './view.js';
+import { showGuide, showProblem, showScenario } from './view.js';
 
 const POLL_MS = 250;
 const POLL_AFTER_END_MS = 2000;
@@ -15,18 +15,18 @@ let hasEnded = false;
 
 async function refresh() {
   const number = ++asked;
-  const story = await fetch('/story').then((answer) => answer.json()).catch(() => null);
+  const scenario = await fetch('/story').then((answer) => answer.json()).catch(() => null);
   if (number < shown || isActing) return;
   shown = number;
   // A new demo on this port has another API key.
-  if (story && hasEnded) return location.reload();
-  hasEnded = !story;
+  if (scenario && hasEnded) return location.reload();
+  hasEnded = !scenario;
   document.body.classList.remove('loading');
   document.body.classList.toggle('ended', hasEnded);
-  showGuide(story ? nextStep(story) : ENDED, act);
-  if (!story) return;
-  showStory(story, act);
-  showConsoleLink(story);
+  showGuide(scenario ? nextStep(scenario) : ENDED, act);
+  if (!scenario) return;
+  showScenario(scenario, act);
+  showConsoleLink(scenario);
 }
 
 /** Sends the requests of one action, then shows its result. */

@@ -16,30 +16,30 @@ export const ENDED = {
 export const isGone = (node) => !node.running || !node.plugged;
 export const works = (node) => !isGone(node) && node.ready;
 
-export function nextStep(story) {
-  const gone = story.nodes.filter(isGone);
-  const step = gone.length > 1 ? withoutMajority(gone) : gone.length ? withFault(story, gone[0]) : healthy(story);
-  const open = FAULTS.findIndex((fault) => !(fault in story.logouts.ms_by_fault));
+export function nextStep(scenario) {
+  const gone = scenario.nodes.filter(isGone);
+  const step = gone.length > 1 ? withoutMajority(gone) : gone.length ? withFault(scenario, gone[0]) : healthy(scenario);
+  const open = FAULTS.findIndex((fault) => !(fault in scenario.logouts.ms_by_fault));
   const chapter = gone.length ? FAULTS.indexOf(faultOf(gone[0])) : open < 0 ? FAULTS.length : open;
   return { chapter, ...step };
 }
 
-function healthy(story) {
-  const done = story.logouts.ms_by_fault;
-  const leader = story.nodes.find((node) => node.leads);
-  if (!story.settled || !story.nodes.every(works)) {
+function healthy(scenario) {
+  const done = scenario.logouts.ms_by_fault;
+  const leader = scenario.nodes.find((node) => node.leads);
+  if (!scenario.settled || !scenario.nodes.every(works)) {
     return waiting('The nodes are connecting.', 'A node that was offline catches up on everything it missed.');
   }
-  if (story.laptop.user && story.phone.user) {
+  if (scenario.laptop.user && scenario.phone.user) {
     const title = 'You are logged in on your laptop and your phone.';
     return { title, text: 'Now your phone is stolen. How quickly can you lock it out?', ...LOGOUT };
   }
-  if (story.laptop.user || story.phone.user) {
+  if (scenario.laptop.user || scenario.phone.user) {
     return { title: 'You are logged in on one device.', text: 'Log in on the other one too.', ...LOGIN };
   }
-  if (!story.logouts.last) return { title: 'You are logged out.', text: 'Log in to see a logout.', ...LOGIN };
+  if (!scenario.logouts.last) return { title: 'You are logged out.', text: 'Log in to see a logout.', ...LOGIN };
   if (!('killed' in done)) {
-    const ordinary = story.ordinary.verdict === 'accepted' ? 'does not' : 'needed minutes';
+    const ordinary = scenario.ordinary.verdict === 'accepted' ? 'does not' : 'needed minutes';
     return {
       title: `The shop rejects the stolen JWT. An ordinary service ${ordinary}.`,
       text: 'Does that still work when a server crashes? Kill the leader’s process to find out.',
@@ -63,19 +63,19 @@ function healthy(story) {
   };
 }
 
-function withFault(story, node) {
+function withFault(scenario, node) {
   const title = `Node ${node.id} is ${node.running ? 'partitioned' : 'down'}.`;
-  if (!story.settled) return waiting(title, 'The other two agree on a leader, and the verifiers fail over to them.');
-  if (story.laptop.user && story.phone.user) {
+  if (!scenario.settled) return waiting(title, 'The other two agree on a leader, and the verifiers fail over to them.');
+  if (scenario.laptop.user && scenario.phone.user) {
     return { title: `${title} You are logged in.`, text: 'Is the logout still as fast?', ...LOGOUT };
   }
-  if (story.logouts.last?.fault === faultOf(node) && !story.laptop.user && !story.phone.user) {
+  if (scenario.logouts.last?.fault === faultOf(node) && !scenario.laptop.user && !scenario.phone.user) {
     const text = node.running
       ? `Node ${node.id} missed it, but stops accepting sessions within 2 seconds, so no attacker gets in.`
       : 'Bring the node back. It catches up on the logout before it serves a request.';
     return { title: `The logout did not need node ${node.id}.`, text, ...repair(node) };
   }
-  const leader = story.nodes.find((it) => it.leads);
+  const leader = scenario.nodes.find((it) => it.leads);
   return { title: `${title} Node ${leader.id} is the leader.`, text: 'Two of three nodes form a quorum.', ...LOGIN };
 }
 

@@ -23,20 +23,20 @@ export function showProblem(text) {
   setText(byId('problem'), text);
 }
 
-export function showStory(story, act) {
-  for (const name of ['laptop', 'phone']) showDevice(name, story, act);
-  showFigure(story);
-  showOrdinary(story);
-  showCluster(story, act);
+export function showScenario(scenario, act) {
+  for (const name of ['laptop', 'phone']) showDevice(name, scenario, act);
+  showFigure(scenario);
+  showOrdinary(scenario);
+  showCluster(scenario, act);
   FAULTS.forEach((fault, at) => {
-    const [step, ms] = [byId('steps').children[at], story.logouts.ms_by_fault[fault]];
+    const [step, ms] = [byId('steps').children[at], scenario.logouts.ms_by_fault[fault]];
     step.classList.toggle('done', ms !== undefined);
     fill(step, { '.result': ms === undefined ? '' : duration(ms) });
   });
 }
 
-function showDevice(name, story, act) {
-  const [device, { status, code, user }] = [byId(name), story[name]];
+function showDevice(name, scenario, act) {
+  const [device, { status, code, user }] = [byId(name), scenario[name]];
   const canCheck = status === 200 || status === 401;
   const [state, icon, title, subtitle] = user
     ? ['in', 'person', `Hello, ${user}`, 'Logged in']
@@ -49,7 +49,7 @@ function showDevice(name, story, act) {
   fill(device, { '.title': title, '.subtitle': subtitle, '.answer': answer });
   const logout = name === 'phone' ? 'Log out all' : 'Log out everywhere';
   const [label, path] = state === 'in' ? [logout, 'logout'] : ['Log in', 'login'];
-  setButton(device.querySelector('button'), label, story.settled && (() => act([`/devices/${name}/${path}`])));
+  setButton(device.querySelector('button'), label, scenario.settled && (() => act([`/devices/${name}/${path}`])));
 }
 
 function showFigure({ logouts: { last }, laptop, phone }) {
