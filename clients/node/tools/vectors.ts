@@ -28,7 +28,7 @@ interface Step {
 }
 
 /** A file of the test vectors. */
-export interface Story {
+export interface Scenario {
   name: string;
   settings: { issuer: string; audience: string; leeway_seconds: number };
   jwks: Record<string, string>;
@@ -38,7 +38,7 @@ export interface Story {
 
 /** A verifier that runs through one scenario. */
 class Run {
-  readonly #story: Story;
+  readonly #scenario: Scenario;
   readonly #pieceBytes: number;
   readonly #clock = { bootUs: 0, wallMs: 0 };
   readonly #core: Core;
@@ -46,10 +46,10 @@ class Run {
   /** Whether the stream could not be read. Then the rest of it does not count. */
   #isBroken = false;
 
-  constructor(story: Story, pieceBytes: number) {
-    const { issuer, audience, leeway_seconds } = story.settings;
+  constructor(scenario: Scenario, pieceBytes: number) {
+    const { issuer, audience, leeway_seconds } = scenario.settings;
     const clock: Clock = { bootUs: () => this.#clock.bootUs, wallMs: () => this.#clock.wallMs, slept: () => [0, 0] };
-    this.#story = story;
+    this.#scenario = scenario;
     this.#pieceBytes = pieceBytes;
     this.#core = new Core({ issuer, audience, leewayMs: leeway_seconds * 1000 }, clock);
     this.#tracker = new Tracker(this.#core);
@@ -89,7 +89,7 @@ class Run {
   #fetchKeys(name: string): void {
     this.#core.keyRequests.begun();
     this.#mayFail(() => {
-      this.#core.setKeys(readKeys(Buffer.from(this.#story.jwks[name] ?? "")));
+      this.#core.setKeys(readKeys(Buffer.from(this.#scenario.jwks[name] ?? "")));
     });
   }
 
@@ -124,7 +124,7 @@ class Run {
 
   #verdict(name: string): string {
     try {
-      this.#core.verify(this.#story.jwts[name] ?? "");
+      this.#core.verify(this.#scenario.jwts[name] ?? "");
       return "accepted";
     } catch (error) {
       if (error instanceof Refused) return error.code;
@@ -138,10 +138,10 @@ function expect(what: string, is: unknown, should: unknown): void {
 }
 
 /** Runs a scenario. Returns a description of the failure, or `null` if it passes. */
-export function runStory(story: Story): string | null {
+export function runScenario(scenario: Scenario): string | null {
   for (const pieceBytes of [Infinity, 1]) {
-    const run = new Run(story, pieceBytes);
-    for (const [number, step] of story.steps.entries()) {
+    const run = new Run(scenario, pieceBytes);
+    for (const [number, step] of scenario.steps.entries()) {
       try {
         run.step(step);
       } catch (error) {
@@ -153,22 +153,22 @@ export function runStory(story: Story): string | null {
 }
 
 /** Reads the scenarios in a directory. */
-export function readStories(folder: string): Story[] {
+export function readScenarios(folder: string): Scenario[] {
   const files = readdirSync(folder).filter((name) => name.endsWith(".json"));
-  return files.sort().map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Story);
+  return files.sort().map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Scenario);
 }
 
 if (require.main === module) {
   const folder = process.argv[2];
   // npm runs a script in the folder of the package, and says where the user is.
-  const stories = folder === undefined ? [] : readStories(resolve(process.env.INIT_CWD ?? "", folder));
-  if (stories.length === 0) {
+  const scenarios = folder === undefined ? [] : readScenarios(resolve(process.env.INIT_CWD ?? "", folder));
+  if (scenarios.length === 0) {
     console.error("no test vectors; name their folder: npm run vectors -- DIR");
     process.exitCode = 2;
   }
-  for (const story of stories) {
-    const wrong = runStory(story);
-    console.log(wrong === null ? `passed ${story.name}` : `FAILED ${story.name} ${wrong}`);
+  for (const scenario of scenarios) {
+    const wrong = runScenario(scenario);
+    console.log(wrong === null ? `passed ${scenario.name}` : `FAILED ${scenario.name} ${wrong}`);
     if (wrong !== null) process.exitCode = 1;
   }
 }

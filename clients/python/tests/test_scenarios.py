@@ -261,23 +261,23 @@ def test_stopped_process_accepts_nothing_old(cluster: Cluster) -> None:
 def test_forked_child_follows_by_itself(cluster: Cluster, verifier: Verifier) -> None:
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
-    told, tell = os.pipe()
+    read_end, write_end = os.pipe()
     with paused(cluster.nodes[0]._process):  # or the child could be fresh before its first verdict
         child = os.fork()
         if child == 0:
             with contextlib.suppress(BaseException):
-                os.write(tell, verdict(verifier, session["session_jwt"]).encode())
+                os.write(write_end, verdict(verifier, session["session_jwt"]).encode())
                 comes_to(verifier, session["session_jwt"], "accepted")
-                os.write(tell, b"accepted")
+                os.write(write_end, b"accepted")
                 comes_to(verifier, session["session_jwt"], "session_revoked")
                 os._exit(0)
             os._exit(1)
-        os.close(tell)
-        assert os.read(told, 100) == b"verifier_stale"
-    assert os.read(told, 100) == b"accepted"
+        os.close(write_end)
+        assert os.read(read_end, 100) == b"verifier_stale"
+    assert os.read(read_end, 100) == b"accepted"
     check_revocation_bound(cluster, verifier, session)
     assert os.waitpid(child, 0)[1] == 0
-    os.close(told)
+    os.close(read_end)
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")

@@ -45,8 +45,8 @@ def test_all_vectors_pass(capsys: pytest.CaptureFixture[str]) -> None:
 def test_failed_vector_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     settings = {"issuer": ISSUER, "audience": "curfew", "leeway_seconds": 5}
     wrong = {"boot_us": 1, "wall_ms": 1, "verify": {"jwt": "it", "verdict": "accepted"}}
-    story = {"name": "wrong", "says": "", "settings": settings, "jwks": {}, "jwts": {"it": "x"}, "steps": [wrong]}
-    (tmp_path / "wrong.json").write_text(json.dumps(story))
+    scenario = {"name": "wrong", "says": "", "settings": settings, "jwks": {}, "jwts": {"it": "x"}, "steps": [wrong]}
+    (tmp_path / "wrong.json").write_text(json.dumps(scenario))
     assert vectors.main([str(tmp_path)]) == 1
     assert capsys.readouterr().out == "FAILED wrong step 0\n"
 

@@ -53,7 +53,7 @@ export class Core {
   readonly #seen = new Seen<Known>();
   #lease: Lease | null = null;
   /** The last time that a node reported, and our clock at its receipt. */
-  #told = { nowMs: 0, bootUs: 0 };
+  #clusterTime = { nowMs: 0, bootUs: 0 };
   /** Cluster time may have been set back, so the next reported time counts, whatever it is. */
   #isTimeInDoubt = false;
 
@@ -155,7 +155,7 @@ export class Core {
   /** The time by which the age of a login is judged. A fresh verifier knows it better than the wall clock does. */
   bestMs(): number {
     const now = this.clock.read();
-    return isValid(this.#lease, now) && this.#told.nowMs > 0 ? this.#clusterMs(now) : this.#timeMs(now);
+    return isValid(this.#lease, now) && this.#clusterTime.nowMs > 0 ? this.#clusterMs(now) : this.#timeMs(now);
   }
 
   /** The time by which JWTs are judged. A slow wall clock does not make it earlier. */
@@ -183,8 +183,8 @@ export class Core {
 
   /** The least that cluster time can be: our clock may run fast. */
   #clusterMs(now: Reading): number {
-    const sinceUs = now.bootUs - this.#told.bootUs;
-    return this.#told.nowMs + Math.floor((sinceUs - driftOf(sinceUs)) / 1000);
+    const sinceUs = now.bootUs - this.#clusterTime.bootUs;
+    return this.#clusterTime.nowMs + Math.floor((sinceUs - driftOf(sinceUs)) / 1000);
   }
 
   /** Stores the cluster time that a node reported. Call this before the lease of the same message. */
@@ -193,7 +193,7 @@ export class Core {
     const isLate = backMs >= 0 && backMs <= SET_BACK_MS && !this.#isTimeInDoubt;
     this.#isTimeInDoubt = false;
     if (isLate) return;
-    this.#told = { nowMs, bootUs: received.bootUs };
+    this.#clusterTime = { nowMs, bootUs: received.bootUs };
     this.clock.setClusterTime(nowMs, received);
     // JWTs that had expired may be valid again, while their revocations are deleted.
     if (backMs > LATE_MAX_MS) this.#lease = null;
@@ -243,7 +243,7 @@ export class Core {
   /** Deletes everything, because it belongs to another cluster. */
   clear(): void {
     this.#lease = null;
-    this.#told = { nowMs: 0, bootUs: 0 };
+    this.#clusterTime = { nowMs: 0, bootUs: 0 };
     this.#isTimeInDoubt = false;
     this.setKeys(new Map());
     this.keyRequests.changed();

@@ -5,7 +5,7 @@ import { Caller, KeyRefused } from "./network/caller.js";
 import { SystemClock } from "./clock.js";
 import { Core } from "./core.js";
 import { Follower } from "./network/follower.js";
-import { KeyKeeper } from "./network/key-keeper.js";
+import { KeyRefresher } from "./network/key-refresher.js";
 import type { VerifiedSession } from "./session.js";
 import { Tracker } from "./feed/tracker.js";
 import { Watches, type WatchEndedCode } from "./watches.js";
@@ -40,7 +40,7 @@ export class Verifier {
   readonly #watches: Watches;
   readonly #caller: Caller;
   readonly #follower: Follower;
-  readonly #keeper: KeyKeeper;
+  readonly #keyRefresher: KeyRefresher;
   readonly #closing = new AbortController();
   readonly #timeoutMs: number;
   readonly #waiting = new Set<() => void>();
@@ -64,7 +64,7 @@ export class Verifier {
     const events = {
       connected: (): void => {
         this.#hasWarned = false;
-        this.#keeper.connected();
+        this.#keyRefresher.connected();
       },
       left: (error: Error): void => {
         this.#problem = error;
@@ -73,13 +73,13 @@ export class Verifier {
       },
     };
     this.#follower = new Follower({ core: this.#core, tracker, caller: this.#caller, heard: changed }, nodes, events, signal);
-    this.#keeper = new KeyKeeper(this.#core, this.#caller, () => this.#follower.nodes.all, issuer === null, changed);
+    this.#keyRefresher = new KeyRefresher(this.#core, this.#caller, () => this.#follower.nodes.all, issuer === null, changed);
     if (inMemory !== null) {
       inMemory.addVerifier({ core: this.#core, watches: this.#watches, issuer, audience, changed }, signal);
       return;
     }
     void this.#follower.run();
-    void this.#keeper.run(signal);
+    void this.#keyRefresher.run(signal);
   }
 
   /** @internal The web part asks a node while the verifier is stale. */
@@ -121,7 +121,7 @@ export class Verifier {
     try {
       return this.#core.verify(jwt);
     } finally {
-      if (this.#core.keyRequests.isDue) this.#keeper.wake();
+      if (this.#core.keyRequests.isDue) this.#keyRefresher.wake();
     }
   }
 
@@ -149,7 +149,7 @@ export class Verifier {
   }
 
   #changed(): void {
-    this.#keeper.wake();
+    this.#keyRefresher.wake();
     for (const look of this.#waiting) look();
   }
 

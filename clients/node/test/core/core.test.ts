@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Core } from "../../src/verifier/core.js";
 import { Memory } from "../../src/verifier/memory.js";
-import { sessionId, TestVerifier } from "../support/story.js";
+import { sessionId, TestVerifier } from "../support/scenario.js";
 
 const ADA = sessionId("a");
 

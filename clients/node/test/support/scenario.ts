@@ -31,10 +31,10 @@ export class TestVerifier {
     this.core.keyRequests.begun();
     this.core.setKeys(readKeys(Buffer.from(JSON.stringify(this.jwks))));
     this.tracker.asked("list");
-    this.tracker.list(Buffer.from(JSON.stringify({ ...this.#pulse(), revocations: [], position: `${CLUSTER}.100`, nonce: "list", next_cursor: null })));
+    this.tracker.list(Buffer.from(JSON.stringify({ ...this.#freshnessFields(), revocations: [], position: `${CLUSTER}.100`, nonce: "list", next_cursor: null })));
     this.tracker.asked("stream");
     this.tracker.reset();
-    this.send("hello", { ...this.#pulse(), cluster: CLUSTER, subscriber: "1-a", heartbeat_ms: 250, nonce: "stream" });
+    this.send("hello", { ...this.#freshnessFields(), cluster: CLUSTER, subscriber: "1-a", heartbeat_ms: 250, nonce: "stream" });
   }
 
   /** The public key. */
@@ -42,7 +42,7 @@ export class TestVerifier {
     return { keys: [{ ...this.#key.publicKey.export({ format: "jwk" }), kid: "k1", alg: "ES256" }] };
   }
 
-  #pulse(): object {
+  #freshnessFields(): object {
     const { bootMs, wallMs } = this.clock;
     const now = new Date(wallMs).toISOString();
     return { index: this.#index, fresh: true, staleness_ms: 0, max_staleness_ms: 2_000, boot: "b", t_ms: bootMs + 86_000, now };
@@ -57,7 +57,7 @@ export class TestVerifier {
   beat(ms = 0): void {
     this.clock.bootMs += ms;
     this.clock.wallMs += ms;
-    this.send("heartbeat", this.#pulse());
+    this.send("heartbeat", this.#freshnessFields());
   }
 
   /** A revocation arrives. */

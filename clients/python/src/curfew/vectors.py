@@ -26,12 +26,12 @@ if TYPE_CHECKING:
 WHOLE = 1 << 30
 
 
-class Story:
+class Scenario:
     """A verifier that runs through one scenario. The current step sets its clocks."""
 
-    def __init__(self, story: dict[str, Any], piece: int) -> None:
-        settings = story["settings"]
-        self.story = story
+    def __init__(self, scenario: dict[str, Any], piece: int) -> None:
+        settings = scenario["settings"]
+        self.scenario = scenario
         self.piece = piece
         self.boot_us = self.wall_ms = 0
         self.clocks = Clocks(lambda: self.boot_us * 1000, lambda: self.wall_ms * 1_000_000)
@@ -41,7 +41,7 @@ class Story:
 
     def wrong_steps(self) -> Iterator[int]:
         """The numbers of the steps that went wrong."""
-        for number, step in enumerate(self.story["steps"]):
+        for number, step in enumerate(self.scenario["steps"]):
             self.boot_us, self.wall_ms = step["boot_us"], step["wall_ms"]
             self.clocks.read()
             ((act, value),) = ((name, it) for name, it in step.items() if name not in ("boot_us", "wall_ms"))
@@ -53,7 +53,7 @@ class Story:
         if act == "stream":
             return self._stream(value["text"].encode(), value.get("due"))
         if act == "verify":
-            return self._verdict(self.story["jwts"][value["jwt"]]) == str(value["verdict"])
+            return self._verdict(self.scenario["jwts"][value["jwt"]]) == str(value["verdict"])
         if act == "position":
             return str(self.tracker.position) == str(value)
         if act == "remembered":
@@ -76,7 +76,7 @@ class Story:
             elif act == "ack":
                 self.tracker.read_ack(value.encode(), None, now)
             elif act == "jwks":
-                self.core.set_keys(self.story["jwks"][value].encode(), self.core.keys_wanted)
+                self.core.set_keys(self.scenario["jwks"][value].encode(), self.core.keys_wanted)
             else:
                 raise SystemExit(f"this release does not know the step `{act}`; upgrade the package")
         except (FeedError, KeysError):
@@ -118,9 +118,9 @@ def main(arguments: Sequence[str]) -> int:
         return 2
     failed = 0
     for file in files:
-        story = json.loads(file.read_text(encoding="utf-8"))
-        wrong = sorted({step for piece in (WHOLE, 1) for step in Story(story, piece).wrong_steps()})
-        print(f"FAILED {story['name']} step {wrong[0]}" if wrong else f"passed {story['name']}")
+        scenario = json.loads(file.read_text(encoding="utf-8"))
+        wrong = sorted({step for piece in (WHOLE, 1) for step in Scenario(scenario, piece).wrong_steps()})
+        print(f"FAILED {scenario['name']} step {wrong[0]}" if wrong else f"passed {scenario['name']}")
         failed += bool(wrong)
     return min(failed, 1)
 

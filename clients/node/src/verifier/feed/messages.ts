@@ -11,7 +11,7 @@ import type { Revocation } from "../memory.js";
 export class UnreadableMessage extends Error {}
 
 /** What a node reports about its own freshness. */
-export interface Pulse extends Beat {
+export interface FreshnessFields extends Beat {
   readonly index: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
@@ -74,7 +74,7 @@ export class Message {
     return readPosition(this.text(name));
   }
 
-  pulse(): Pulse {
+  freshnessFields(): FreshnessFields {
     const { fresh } = this.#members;
     if (typeof fresh !== "boolean") return this.#refuse("fresh", "true or false");
     return {

@@ -25,7 +25,7 @@ export class OpenStream {
   isFresh = false;
   /** The last log index that has revocations, and the last one of any message, each with the time since when it holds. */
   #applied: { index: number; since: Reading };
-  #told: { index: number; since: Reading };
+  #reached: { index: number; since: Reading };
   #confirm = 0;
   #acked = 0;
   #acking: number | null = null;
@@ -36,7 +36,7 @@ export class OpenStream {
     this.heartbeatMs = hello.heartbeatMs;
     this.#boot = hello.boot;
     this.#anchored = hello.anchored;
-    this.#applied = this.#told = { index, since: now };
+    this.#applied = this.#reached = { index, since: now };
   }
 
   get ackDue(): AckDue {
@@ -52,13 +52,13 @@ export class OpenStream {
   }
 
   /** Everything up to this index is known. */
-  told(index: number, now: Reading): void {
-    if (index > this.#told.index) this.#told = { index, since: now };
+  reached(index: number, now: Reading): void {
+    if (index > this.#reached.index) this.#reached = { index, since: now };
   }
 
   /** The revocations of this index are stored. */
   applied(index: number, now: Reading): void {
-    this.told(index, now);
+    this.reached(index, now);
     if (index > this.#applied.index) this.#applied = { index, since: now };
   }
 
@@ -71,13 +71,13 @@ export class OpenStream {
   /** The gap before this moment is filled. */
   listed(now: Reading): void {
     this.#applied = { index: this.#applied.index, since: now };
-    this.#told = { index: this.#told.index, since: now };
+    this.#reached = { index: this.#reached.index, since: now };
   }
 
   /** Begins an acknowledgement, unless one is running. */
   acknowledge(now: Reading): { subscriber: string; index: number; held_ms: number } | null {
     if (this.#acking !== null) return null;
-    const { index, since } = this.ackDue === "no" ? this.#told : this.#applied;
+    const { index, since } = this.ackDue === "no" ? this.#reached : this.#applied;
     this.#acking = index;
     return { subscriber: this.subscriber, index, held_ms: Math.floor((now.bootUs - since.bootUs) / 1000) };
   }

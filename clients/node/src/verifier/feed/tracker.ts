@@ -9,7 +9,7 @@ import type { Reading } from "../clock.js";
 import type { Core } from "../core.js";
 import { Anchors, isValid } from "../freshness.js";
 import type { Revocation } from "../memory.js";
-import { Message, readPosition, UnreadableMessage, type Position, type Pulse } from "./messages.js";
+import { Message, readPosition, UnreadableMessage, type Position, type FreshnessFields } from "./messages.js";
 import { EventParser, type ServerEvent } from "./sse.js";
 import { OpenStream, type AckDue } from "./stream.js";
 
@@ -138,7 +138,7 @@ export class Tracker {
     if ((name === "hello") === (this.#stream !== null)) throw new UnreadableMessage("the stream must have exactly one hello, as its first event");
     const now = this.#core.clock.read();
     if (name === "hello") this.#hello(Message.parse(data), id !== null, now);
-    else if (name === "heartbeat") this.#heartbeat(Message.parse(data).pulse(), now);
+    else if (name === "heartbeat") this.#heartbeat(Message.parse(data).freshnessFields(), now);
     else if (name === "revocation") this.#revocation(Message.parse(data), now);
     else if (name === "confirm") this.#stream?.confirm(Message.parse(data).integer("index"), now);
     else if (name === "resync") this.#resync(Message.parse(data).position("position"));
@@ -150,25 +150,25 @@ export class Tracker {
   }
 
   #hello(message: Message, hasPosition: boolean, now: Reading): void {
-    const pulse = message.pulse();
+    const freshness = message.freshnessFields();
     const [cluster, subscriber, nonce] = [message.text("cluster"), message.text("subscriber"), message.optionalText("nonce")];
     const heartbeatMs = Math.min(message.integer("heartbeat_ms"), HEARTBEAT_MAX_MS);
     this.#enter(cluster);
-    const anchored = this.#redeem(nonce, pulse);
+    const anchored = this.#redeem(nonce, freshness);
     // Without a position, a `resync` follows, and the entries up to the index have not arrived.
-    this.#stream = new OpenStream({ subscriber, cluster, heartbeatMs, boot: pulse.boot, anchored }, hasPosition ? pulse.index : 0, now);
-    this.#beat(pulse, now);
+    this.#stream = new OpenStream({ subscriber, cluster, heartbeatMs, boot: freshness.boot, anchored }, hasPosition ? freshness.index : 0, now);
+    this.#beat(freshness, now);
   }
 
-  #heartbeat(pulse: Pulse, now: Reading): void {
-    this.#stream?.told(pulse.index, now);
-    this.#beat(pulse, now);
+  #heartbeat(freshness: FreshnessFields, now: Reading): void {
+    this.#stream?.reached(freshness.index, now);
+    this.#beat(freshness, now);
   }
 
   /** Renews the lease by what a node says about its own freshness. */
-  #beat(pulse: Pulse, now: Reading): void {
-    this.#core.tellTime(pulse.nowMs, now);
-    const lease = this.needsList ? null : this.#anchors.gain(pulse, now);
+  #beat(freshness: FreshnessFields, now: Reading): void {
+    this.#core.tellTime(freshness.nowMs, now);
+    const lease = this.needsList ? null : this.#anchors.gain(freshness, now);
     if (lease !== null) this.#core.renew(lease, now);
     this.#stream?.beat(isValid(lease, now), now);
   }
@@ -210,16 +210,16 @@ export class Tracker {
     const listing = this.#listing;
     this.#listing = null;
     const message = Message.parse(body);
-    const [pulse, position, revocations] = [message.pulse(), message.position("position"), message.revocations()];
+    const [freshness, position, revocations] = [message.freshnessFields(), message.position("position"), message.revocations()];
     const [nonce, cursor] = [message.optionalText("nonce"), message.optionalText("next_cursor")];
-    if (this.#redeem(nonce, pulse) === null) throw new UnreadableMessage("the list does not repeat its nonce, so it may come from a cache");
+    if (this.#redeem(nonce, freshness) === null) throw new UnreadableMessage("the list does not repeat its nonce, so it may come from a cache");
     if ([this.#stream?.cluster, listing].some((cluster) => (cluster ?? position.cluster) !== position.cluster)) {
       throw new UnreadableMessage("the list is from another cluster");
     }
     this.#enter(position.cluster);
     const now = this.#core.clock.read();
     if (!this.#remember(revocations, now)) throw new UnreadableMessage("the memory for revocations is full");
-    this.#core.tellTime(pulse.nowMs, now);
+    this.#core.tellTime(freshness.nowMs, now);
     if (cursor === null) this.#listed(position, now);
     else this.#listing = position.cluster;
     return cursor;
@@ -243,19 +243,19 @@ export class Tracker {
     const index = this.#stream?.endAck() ?? null;
     if (body === null) return false;
     const message = Message.parse(body);
-    const pulse = message.pulse();
-    const asked = this.#redeem(message.optionalText("nonce"), pulse);
+    const freshness = message.freshnessFields();
+    const asked = this.#redeem(message.optionalText("nonce"), freshness);
     if (asked === null || index === null) return false;
-    this.#stream?.acknowledged(index, pulse.boot, asked);
+    this.#stream?.acknowledged(index, freshness.boot, asked);
     return true;
   }
 
   /** Stores an anchor if the response echoes an open nonce. Returns when its request left, or `null`. */
-  #redeem(nonce: string | null, pulse: Pulse): Reading | null {
+  #redeem(nonce: string | null, freshness: FreshnessFields): Reading | null {
     const asked = this.#asked.get(nonce ?? "");
     this.#asked.delete(nonce ?? "");
     if (asked?.jumps !== this.#core.clock.read().jumps) return null;
-    this.#anchors.add(asked, pulse.boot, pulse.t_ms);
+    this.#anchors.add(asked, freshness.boot, freshness.t_ms);
     return asked;
   }
 }

@@ -12,7 +12,7 @@ const FAILED_PAUSE_MS = { min: 200, max: 5_000 };
 /** What became of a fetch. `outdated`: the keys have changed meanwhile. `stale`: the node may lack some. */
 type Fetched = "current" | "outdated" | "stale" | "nothing";
 
-export class KeyKeeper {
+export class KeyRefresher {
   readonly #core: Core;
   readonly #caller: Caller;
   /** The nodes to ask, the best one first. */

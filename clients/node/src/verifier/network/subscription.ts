@@ -5,7 +5,7 @@ import type { Caller } from "./caller.js";
 import type { Core } from "../core.js";
 import { writePosition } from "../feed/messages.js";
 import { PATIENCE_MIN_MS, patienceMs, type NodeOrder } from "./nodes.js";
-import { betterNode } from "./scout.js";
+import { betterNode } from "./probe.js";
 import type { Due, Tracker } from "../feed/tracker.js";
 import { about, newNonce } from "./wait.js";
 

@@ -175,11 +175,11 @@ export class SessionChecker {
 
   async #exchange(token: string): Promise<ActiveSession | null> {
     const first = await this.#authenticate({ session_token: token });
-    const verdict = this.#judge(first.session_jwt);
+    const verdict = this.#checkIssued(first.session_jwt);
     if (!(verdict instanceof Refused)) return verdict;
     // The verifier already knows of a revocation or a change that has not reached this node.
     const strict = await this.#authenticate({ session_token: token, consistency: "strict" });
-    const second = this.#judge(strict.session_jwt);
+    const second = this.#checkIssued(strict.session_jwt);
     if (!(second instanceof Refused)) return second;
     if (second.code === "session_revoked") throw fromRefused(second);
     throw new Unavailable("the session is changing; try again", { code: "session_changed", status: 503, retryAfter: 1 });
@@ -189,7 +189,7 @@ export class SessionChecker {
    * The judgement on a JWT that a node has just made. If the verifier is stale or does not know the signing key yet, the
    * word of the node counts. The JWT of a visitor is absent.
    */
-  #judge(jwt: string | undefined): ActiveSession | Refused | null {
+  #checkIssued(jwt: string | undefined): ActiveSession | Refused | null {
     if (jwt === undefined) return null;
     const verdict = this.#verify(jwt);
     if (!(verdict instanceof Refused)) return verdict;

@@ -11,7 +11,7 @@ from .._http import NodeError, read
 from .feed import Feed, StatusError, log
 from .messages import FeedError
 from .nodes import Nodes, silence_seconds
-from .scout import Scout, StreamHealth
+from .probe import NodeProbe, StreamHealth
 
 if TYPE_CHECKING:
     import httpx
@@ -131,11 +131,11 @@ class Follower:
             self.response.close()
 
     def _read(self, node: str, response: httpx.Response, silence: float) -> None:
-        """Reads a stream to its end, while a scout watches it."""
+        """Reads a stream to its end, while a node probe watches it."""
         feed = self._feed
         opened_us = feed.clocks.read().boot_us
         health = StreamHealth(self._nodes.in_turn(), lambda: _interrupt(response), opened_us)
-        feed.start_thread("curfew-scout", Scout(feed, health).run)
+        feed.start_thread("curfew-probe", NodeProbe(feed, health).run)
         try:
             for data in read(response, silence):
                 self._receive(node, data, opened_us, health)

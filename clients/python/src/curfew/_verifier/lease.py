@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from .clock import Reading
-from .messages import Pulse
+from .messages import FreshnessFields
 
 DRIFT_US_PER_MS = 1
 """How far two clocks may drift apart: each is right within 500 ppm."""
@@ -42,9 +42,9 @@ class Anchor(NamedTuple):
         """Whether it is young enough, and from after the last jump of the wall clock."""
         return self.asked.jumps == now.jumps and now.boot_us - self.asked.boot_us <= ANCHOR_LIFE_US
 
-    def as_of_us(self, pulse: Pulse) -> int:
-        """Up to which moment of our clock the node knew everything when it sent this pulse."""
-        since_ms = pulse.t_ms - pulse.staleness_ms - self.t_ms
+    def as_of_us(self, freshness: FreshnessFields) -> int:
+        """Up to which moment of our clock the node knew everything when it sent this heartbeat."""
+        since_ms = freshness.t_ms - freshness.staleness_ms - self.t_ms
         return self.asked.boot_us + since_ms * 1000 - abs(since_ms) * DRIFT_US_PER_MS
 
 
@@ -65,20 +65,20 @@ class Anchors:
             del anchors[min(range(1, len(sent) - 1), key=lambda at: sent[at + 1] - sent[at - 1])]
         self._anchors = [*anchors, anchor]
 
-    def lease(self, pulse: Pulse, now: Reading) -> Lease | None:
-        """The lease that a pulse gives by the best anchor.
+    def lease(self, freshness: FreshnessFields, now: Reading) -> Lease | None:
+        """Returns the lease that a heartbeat grants, using the best anchor.
 
-        A response from after the pulse is no anchor for it: the node's machine may have been paused between the two.
+        A later response cannot anchor the heartbeat, because the node's machine may have been paused between the two.
         """
-        if not pulse.fresh or pulse.t_ms < pulse.staleness_ms:
+        if not freshness.fresh or freshness.t_ms < freshness.staleness_ms:
             return None
         known = [
-            anchor.as_of_us(pulse)
+            anchor.as_of_us(freshness)
             for anchor in self._anchors
-            if anchor.boot == pulse.boot and anchor.t_ms <= pulse.t_ms and anchor.is_usable(now)
+            if anchor.boot == freshness.boot and anchor.t_ms <= freshness.t_ms and anchor.is_usable(now)
         ]
         if not known:
             return None
         as_of_us = min(now.boot_us, max(known))
-        life_us = pulse.max_staleness_ms * (1000 - DRIFT_US_PER_MS)
-        return Lease(now.jumps, as_of_us + life_us, as_of_us, pulse.max_staleness_ms)
+        life_us = freshness.max_staleness_ms * (1000 - DRIFT_US_PER_MS)
+        return Lease(now.jumps, as_of_us + life_us, as_of_us, freshness.max_staleness_ms)

@@ -43,7 +43,7 @@ class Position:
 
 
 @dataclass(frozen=True)
-class Pulse:
+class FreshnessFields:
     """What a node reports about its own freshness."""
 
     index: int
@@ -94,12 +94,12 @@ class Message:
         """The ``position`` field."""
         return Position.read(self.members.get("position"))
 
-    def pulse(self) -> Pulse:
+    def freshness_fields(self) -> FreshnessFields:
         """What the node reports about itself."""
         fresh = self.members.get("fresh")
         if not isinstance(fresh, bool):
             raise FeedError("`fresh` must be true or false")
-        return Pulse(
+        return FreshnessFields(
             index=self.integer("index"),
             fresh=fresh,
             staleness_ms=self.integer("staleness_ms"),

@@ -54,7 +54,7 @@ class StreamHealth:
     """Set when ``is_behind`` or ``is_closed`` has become true."""
 
 
-class Scout:
+class NodeProbe:
     """Watches one stream until it is closed, or until a node is better."""
 
     def __init__(self, feed: Feed, health: StreamHealth) -> None:
@@ -130,8 +130,8 @@ class Scout:
         asked_us, position = feed.clocks.read().boot_us, feed.tracker.position
         request = feed.get(node, "/v1/revocations", timeout, limit="1", after=str(position) if position else None)
         try:
-            pulse = json.loads(good(self._sender.send(request)).body)
-            is_fresh, age_us = pulse["fresh"] is True, int(pulse["staleness_ms"]) * 1000
+            freshness = json.loads(good(self._sender.send(request)).body)
+            is_fresh, age_us = freshness["fresh"] is True, int(freshness["staleness_ms"]) * 1000
         except (NodeError, StatusError, ValueError, KeyError, TypeError):
             return False
         lease = feed.core.lease

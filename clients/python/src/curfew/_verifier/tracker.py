@@ -13,7 +13,7 @@ from .sse import Event, EventParser
 if TYPE_CHECKING:
     from .clock import Reading
     from .core import Core
-    from .messages import Pulse, Revocation
+    from .messages import FreshnessFields, Revocation
     from .watches import Watches
 
 EVENTS = frozenset({"hello", "heartbeat", "revocation", "confirm", "resync"})
@@ -130,16 +130,20 @@ class Tracker:
         """Processes a page of the list; returns whether the list is complete. After an error, begin it again."""
         listing, self._listing, self.cursor = self._listing, None, None
         message = Message(body)
-        pulse, position, cursor = message.pulse(), message.position(), message.optional_text("next_cursor")
+        freshness, position, cursor = (
+            message.freshness_fields(),
+            message.position(),
+            message.optional_text("next_cursor"),
+        )
         revocations = message.revocations()
-        if self._redeem(message.optional_text("nonce"), pulse, now) is None:
+        if self._redeem(message.optional_text("nonce"), freshness, now) is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
         if {self.stream.cluster if self.stream else None, listing} - {None, position.cluster}:
             raise FeedError("the list comes from two clusters")
         self._enter(position.cluster)
         if not self._add(revocations, now):
             raise FeedError("the memory for revocations is full")
-        self.core.set_time(pulse.now_ms, now.boot_us)
+        self.core.set_time(freshness.now_ms, now.boot_us)
         if cursor is not None:
             self._listing, self.cursor = position.cluster, cursor
             return False
@@ -156,11 +160,11 @@ class Tracker:
     def read_ack(self, body: bytes, ack: Ack | None, now: Reading) -> None:
         """Processes the response to an acknowledgement, which is an anchor too."""
         message = Message(body)
-        pulse = message.pulse()
-        asked, stream = self._redeem(message.optional_text("nonce"), pulse, now), self.stream
+        freshness = message.freshness_fields()
+        asked, stream = self._redeem(message.optional_text("nonce"), freshness, now), self.stream
         if asked is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
-        if stream and pulse.boot == stream.boot:
+        if stream and freshness.boot == stream.boot:
             stream.anchored = asked
         if stream and ack and ack.subscriber == stream.subscriber:
             stream.acked = max(ack.index, stream.acked)
@@ -199,9 +203,9 @@ class Tracker:
             self._hello(message, event.id is not None, now)
         elif event.name == "heartbeat":
             due.beats += 1
-            pulse = message.pulse()
-            self._reached(pulse.index, now)
-            due.renewed |= self._beat(pulse, now)
+            freshness = message.freshness_fields()
+            self._reached(freshness.index, now)
+            due.renewed |= self._beat(freshness, now)
         elif event.name == "revocation":
             index, revocations = message.integer("index"), message.revocations()
             if self._add(revocations, now):
@@ -219,19 +223,19 @@ class Tracker:
             self._resync(message.position())
 
     def _hello(self, message: Message, follows: bool, now: Reading) -> None:
-        pulse, cluster, nonce = message.pulse(), message.text("cluster"), message.optional_text("nonce")
+        freshness, cluster, nonce = message.freshness_fields(), message.text("cluster"), message.optional_text("nonce")
         subscriber, heartbeat_ms = message.text("subscriber"), message.integer("heartbeat_ms")
         self._enter(cluster)
         # Without an id, a resync follows: what came before this log index has not arrived here.
-        index = pulse.index if follows else 0
-        self.stream = Stream(subscriber, cluster, pulse.boot, heartbeat_ms, index, now.boot_us)
-        self.stream.anchored = self._redeem(nonce, pulse, now)
-        self._beat(pulse, now)
+        index = freshness.index if follows else 0
+        self.stream = Stream(subscriber, cluster, freshness.boot, heartbeat_ms, index, now.boot_us)
+        self.stream.anchored = self._redeem(nonce, freshness, now)
+        self._beat(freshness, now)
 
-    def _beat(self, pulse: Pulse, now: Reading) -> bool:
-        """Renews the lease if the pulse gives one. Returns whether the verifier is fresh by it."""
-        self.core.set_time(pulse.now_ms, now.boot_us)
-        lease = self._anchors.lease(pulse, now) if self.is_listed else None
+    def _beat(self, freshness: FreshnessFields, now: Reading) -> bool:
+        """Renews the lease if the heartbeat gives one. Returns whether the verifier is fresh by it."""
+        self.core.set_time(freshness.now_ms, now.boot_us)
+        lease = self._anchors.lease(freshness, now) if self.is_listed else None
         if lease is None:
             return False
         self.core.renew(lease, now)
@@ -283,10 +287,10 @@ class Tracker:
         self.is_listed, self.is_full, self._must_reach = False, False, 0
         self.watches.end_all("session_revoked")
 
-    def _redeem(self, nonce: str | None, pulse: Pulse, now: Reading) -> Reading | None:
+    def _redeem(self, nonce: str | None, freshness: FreshnessFields, now: Reading) -> Reading | None:
         """Stores an anchor if the response echoes an open nonce. Returns when the request left."""
         asked = self._asked.pop(nonce or "", None)
         if asked is None or asked.jumps != now.jumps:
             return None
-        self._anchors.add(Anchor(asked, pulse.boot, pulse.t_ms))
+        self._anchors.add(Anchor(asked, freshness.boot, freshness.t_ms))
         return asked
