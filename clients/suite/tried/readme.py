@@ -14,7 +14,8 @@ from tried.site import Site
 
 class Example(Application):
     def __init__(self, site: Site) -> None:
-        commands = re.findall(r"^npm (?:install express|pkg set).*", (ROOT / "docs/getting-started.md").read_text(), re.MULTILINE)
+        guide = (ROOT / "docs/getting-started.md").read_text()
+        commands = re.findall(r"^npm (?:install express|pkg set).*", guide, re.MULTILINE)
         # Without a package.json, npm would install into a folder above.
         script = " && ".join(["echo {} > package.json", *commands])
         folder = install.once("readme", commands, lambda it: run(["sh", "-c", script], it))
