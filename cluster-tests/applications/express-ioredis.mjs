@@ -1,4 +1,4 @@
-// Express without a login library: the application keeps the user in a field of its own.
+// Express without a login library: the application stores the user in a custom session field.
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";

@@ -170,7 +170,7 @@ fn is_found(mistake: Mistake) {
     );
     assert!(
         scenario.contains("accepts what entry"),
-        "seed {seed} tells another story"
+        "seed {seed} produced a different scenario"
     );
 }
 

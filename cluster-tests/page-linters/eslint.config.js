@@ -1,4 +1,4 @@
-// For the JavaScript that the program serves, and the example. Paths begin at the top of the repository, where
+// Lints the JavaScript that Curfew serves and the example. Paths are relative to the repository root, where
 // scripts/verify runs ESLint.
 import eslint from "@eslint/js";
 import globals from "globals";

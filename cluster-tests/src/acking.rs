@@ -1,4 +1,4 @@
-//! A subscriber that counts in confirmations.
+//! A feed subscriber that sends acknowledgments, so confirmed revocations wait for it.
 
 use crate::cluster::TestCluster;
 use crate::feed::FeedSubscriber;

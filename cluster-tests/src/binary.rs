@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// Starts a program. Until the program runs, the new process has a copy of every socket of this
-/// process. So it could keep a port from a node that is about to listen on it. Therefore no program
-/// starts while a thread holds `no_start`.
+/// Spawns a child process. Between fork and exec, the child holds a copy of every socket in this
+/// process, which could prevent a node from binding its port. To avoid that, no process is spawned
+/// while a thread holds `no_start`.
 ///
 /// # Errors
-/// When the program cannot be started.
+/// If the process cannot be spawned.
 pub fn start(command: &mut Command) -> io::Result<Child> {
     let _turn = no_start();
     command.spawn()
 }
 
-/// Removes the environment variables that begin with `CURFEW`, so that the test's settings do not
-/// reach the program.
+/// Removes environment variables that start with `CURFEW`, so that the child process does not
+/// inherit the test's settings.
 pub fn without_settings(command: &mut Command) -> &mut Command {
     for (name, _) in
         std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CURFEW"))

@@ -36,7 +36,7 @@ pub fn index_of(position: &str) -> Option<u64> {
 /// Why there was no response.
 #[derive(Debug)]
 pub enum NoAnswer {
-    /// The connection was refused, so certainly nothing was done.
+    /// The connection was refused, so the request was definitely not applied.
     Refused(String),
     /// The connection broke or the time was up. The node may have done what was asked.
     Lost(String),
@@ -56,7 +56,7 @@ impl std::fmt::Display for NoAnswer {
 pub enum WriteOutcome<T> {
     /// Acknowledged.
     Done(T),
-    /// Certainly not done, with the code of the problem document.
+    /// Definitely not applied. Contains the error code from the problem document.
     Refused(String),
     /// Possibly done, with the reason.
     Unknown(String),
@@ -118,7 +118,7 @@ impl ReadOutcome {
 pub enum ReadLevel {
     /// A fresh node answers from its own state.
     Local,
-    /// Linearizable: the answer takes every acknowledged revocation into account.
+    /// Linearizable: the response reflects every acknowledged revocation.
     Strict,
 }
 
@@ -855,8 +855,8 @@ fn seen(answer: Result<HttpAnswer, NoAnswer>) -> ReadOutcome {
     }
 }
 
-/// The outcome of a write. After a 503 or any 4xx it was certainly not done. After a 504, or
-/// without a response, the outcome is unknown.
+/// Classifies the outcome of a write. A 503 or any 4xx means that the write was not applied. After
+/// a 504 or no response, the outcome is unknown.
 fn write_ending(answer: Result<HttpAnswer, NoAnswer>) -> WriteOutcome<HttpAnswer> {
     match answer {
         Ok(answer) if (200..300).contains(&answer.status) => WriteOutcome::Done(answer),

@@ -1,5 +1,5 @@
-//! The history: what the clients saw, one line per operation, with times of one clock.
-//! [`crate::check`] checks it.
+//! Records what the clients observed, one line per operation, with timestamps from a single clock.
+//! [`crate::check`] validates this history.
 
 use crate::secrets::SeenSecrets;
 use serde::Serialize;
@@ -23,7 +23,7 @@ pub enum OperationOutcome {
     Acknowledged,
     /// A read that found the session active.
     Accepted,
-    /// A write that was certainly not done, or a read that did not accept the session.
+    /// A write that was definitely not applied, or a read that rejected the session.
     Refused {
         /// The code of the problem document.
         code: String,

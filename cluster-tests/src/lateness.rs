@@ -1,8 +1,8 @@
-//! Measures how late this machine runs a thread that is ready to run, while a test runs.
+//! Measures scheduling latency while a test runs.
 //!
-//! A node can keep a time limit only if the kernel runs it in time. On a busy machine threads have
-//! to wait, and each hand-over between threads may wait once more. So a test that asserts a time
-//! limit measures this delay at the same time, and allows only that much more.
+//! A node can meet a deadline only if the kernel schedules it promptly. On a busy machine, every
+//! handoff between threads can add a delay. A test that asserts a time limit therefore measures
+//! this latency concurrently and extends the limit by only that much.
 
 use crate::clock::{now_us, park};
 use std::sync::Arc;

@@ -285,7 +285,7 @@ impl NetworkMachines {
         Ok(status["members"].as_array().cloned().unwrap_or_default())
     }
 
-    /// The output of the program that [`Self::serve`] has started last on a machine.
+    /// Returns the output of the last process that [`Self::serve`] started on a machine.
     #[must_use]
     pub fn log(&self, machine: u64) -> String {
         std::fs::read_to_string(self.home(machine).join("log")).unwrap_or_default()
@@ -404,7 +404,7 @@ impl Drop for NetworkMachines {
     }
 }
 
-/// Whether the captured bytes contain a text.
+/// Returns whether the captured bytes contain a string.
 #[must_use]
 pub fn holds(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|at| at == text.as_bytes())

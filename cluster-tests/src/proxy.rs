@@ -333,7 +333,7 @@ impl DelayedBytes {
     /// Reads once, for at most `within` or without a time limit. Returns false at the end of the
     /// connection.
     fn read(&mut self, within: Option<Duration>, from: &mut TcpStream, buffer: &mut [u8]) -> bool {
-        // The time-out of a socket is several milliseconds too coarse for a delay.
+        // Socket timeouts can be off by several milliseconds, which is too coarse for a delay.
         let within = within.and_then(|time| Timespec::try_from(time).ok());
         let mut readable = [PollFd::new(from, PollFlags::IN)];
         if matches!(

@@ -18,7 +18,7 @@ const BALLAST: &str = "ballast";
 pub struct SeenSecrets(Arc<Mutex<BTreeSet<String>>>);
 
 impl SeenSecrets {
-    /// Adds a secret. Ignores a text that is too short to be one.
+    /// Adds a secret. Strings that are too short to be secrets are ignored.
     pub fn learn(&self, secret: &str) {
         if secret.len() >= SECRET_MIN {
             self.0

@@ -1,6 +1,6 @@
-//! A program that runs beside the cluster, such as a sidecar or an example of the verifier. Its
-//! first lines of output say where it listens. At the end, all of its output is searched for
-//! secrets.
+//! A process that runs alongside the cluster, such as a sidecar or a verifier example. It prints
+//! its listen address in its first lines of output. At the end of the test, all of its output is
+//! scanned for secrets.
 
 use crate::cluster::TestCluster;
 use crate::facts::wait_for;
@@ -67,7 +67,7 @@ impl ServiceProcess {
         }
     }
 
-    /// The address on which the program listens.
+    /// Returns the address that the service listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -76,7 +76,7 @@ impl ServiceProcess {
     /// Sends a GET request.
     ///
     /// # Panics
-    /// When the program does not answer.
+    /// If the service does not respond.
     #[track_caller]
     #[must_use]
     pub fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpAnswer {
@@ -90,7 +90,7 @@ impl ServiceProcess {
     /// Sends a POST request with a JSON body.
     ///
     /// # Panics
-    /// When the program does not answer.
+    /// If the service does not respond.
     #[track_caller]
     #[must_use]
     pub fn post(&self, path: &str, body: &Value) -> HttpAnswer {
@@ -121,13 +121,13 @@ impl ServiceProcess {
         })
     }
 
-    /// Sends SIGTERM, and waits until the program has ended.
+    /// Sends SIGTERM and waits for the process to exit.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
         self.process.terminate()
     }
 
-    /// Pauses the program with SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     pub fn pause(&self) {
         self.process.signal(Signal::STOP);
     }
@@ -137,7 +137,7 @@ impl ServiceProcess {
         self.process.signal(Signal::CONT);
     }
 
-    /// The output of the program so far.
+    /// Returns the output of the process so far.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()

@@ -126,7 +126,7 @@ impl<'a> StoredClient<'a> {
             .note(node, Operation::Save { session, save }, t0, ending);
     }
 
-    /// Reads with `GET`, which is always strict. Returns whether the node knew the answer.
+    /// Reads with `GET`, which is always strict. Returns whether the result was definitive.
     pub fn get(&mut self, node: u64, session: &StartedSession) -> bool {
         let t0 = now_us();
         let (ending, is_known) = match self.command(node, &["GET", &session.token]) {
@@ -135,7 +135,7 @@ impl<'a> StoredClient<'a> {
                 self.note_value(node, session, t0, &value);
                 (OperationOutcome::Accepted, true)
             }
-            // The answer gives no cause. With this code, the checker demands a revocation.
+            // The response has no reason. This code makes the checker require a revocation.
             Ok(RedisAnswer::Value(None)) => (refused("session_revoked"), true),
             Ok(other) => panic!("GET was answered with {other:?}"),
             Err(ending) => (ending, false),

@@ -42,12 +42,12 @@ pub fn is_forbidden() -> bool {
     std::env::var_os(FORBID).is_some_and(|value| !value.is_empty())
 }
 
-/// Reads a file of the public Wycheproof vectors from `wycheproof/` in `CURFEW_VECTORS`, else in
-/// `../shared/vectors` beside the repository. The vectors are not part of the repository, so this
-/// is the one skip that CI allows: `None` if that folder does not exist.
+/// Reads a Wycheproof test vector file from `wycheproof/` in `CURFEW_VECTORS`, which defaults to
+/// `../shared/vectors` next to the repository. Returns `None` if that directory does not exist.
+/// This is the only skip that CI allows, because the vectors are not in the repository.
 ///
 /// # Panics
-/// When the file cannot be read although the folder exists, or although the variable names it.
+/// If the file cannot be read even though the directory exists or the variable is set.
 #[must_use]
 #[track_caller]
 pub fn wycheproof(file: &str) -> Option<Vec<u8>> {

@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// Returns whether the first screen has the whole story, also in a wide font.
+/// Returns whether the whole scenario is visible without scrolling, even in a wide font.
 const IS_ON_ONE_SCREEN: &str = "return ['DejaVu Sans', ''].every((font) => {
     document.body.style.fontFamily = font;
     return document.getElementById('nodes').getBoundingClientRect().bottom + scrollY <= innerHeight;
@@ -193,10 +193,10 @@ impl DemoPage<'_> {
             .run("return fetch('/story').then((answer) => answer.json())")
     }
 
-    /// Checks that a laptop shows the story without scrolling.
+    /// Checks that the scenario fits on a laptop screen without scrolling.
     ///
     /// # Panics
-    /// When it does not.
+    /// If it does not fit.
     #[track_caller]
     pub fn is_on_one_screen(self, state: &str) {
         for (width, height) in [(1440, 900), (1280, 800)] {

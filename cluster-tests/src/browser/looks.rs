@@ -1,4 +1,4 @@
-//! Checks that everybody can use a page: at four widths, in light and in dark.
+//! Checks a page's accessibility at four widths, in both light and dark mode.
 
 use crate::browser::Browser;
 use serde_json::json;

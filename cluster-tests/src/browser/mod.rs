@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use test_support::DEADLINE;
 
-/// A browser with a profile of its own. Dropping it ends it.
+/// A browser with a dedicated profile. The browser exits when this value is dropped.
 #[derive(Debug)]
 pub struct Browser {
     driver: Child,

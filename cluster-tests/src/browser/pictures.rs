@@ -1,7 +1,7 @@
-//! Makes the pictures of the documents, in `docs/pictures`, if the environment variable
-//! `CURFEW_MAKE_PICTURES` is set:
-//! `CURFEW_MAKE_PICTURES=1 cargo test --workspace --test console -- tour demo`. This needs Chromium
-//! and its driver. A debug build shows longer times than the shipped program: add `--release`.
+//! Generates the documentation screenshots in `docs/pictures` when `CURFEW_MAKE_PICTURES` is set:
+//! `CURFEW_MAKE_PICTURES=1 cargo test --workspace --test console -- tour demo`. Requires Chromium
+//! and its driver. Add `--release`, because a debug build shows higher latencies than the release
+//! binary.
 
 use crate::browser::Browser;
 use base64::Engine as _;

@@ -1,4 +1,4 @@
-//! Runs commands of the program for node 1, as an operator does.
+//! Runs CLI commands against node 1, as an operator would.
 
 use super::TestCluster;
 use crate::binary;
@@ -39,7 +39,7 @@ impl TestCluster {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The path for a file beside the data directory of node 1.
+    /// Returns a path for a file next to node 1's data directory.
     #[must_use]
     pub fn spare_file(&self, extension: &str) -> String {
         let path = self.data_dir(1).with_extension(extension);

@@ -49,8 +49,8 @@ impl ClusterPlan {
         }
     }
 
-    /// Runs this program, which has no fault injection. The nodes connect to each other directly,
-    /// so a test cannot change their links or their clocks.
+    /// Uses the given binary, which has no fault injection. The nodes connect to each other
+    /// directly, so a test cannot manipulate their links or clocks.
     #[must_use]
     pub fn released(mut self, binary: &Path) -> Self {
         self.released = Some(binary.to_owned());

@@ -27,8 +27,8 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Mutex;
 
-/// Settings under which nodes keep their leader and stay fresh beside a browser, which uses all
-/// processors for seconds.
+/// Settings that keep the leader stable and the nodes fresh while a browser saturates every CPU for
+/// several seconds.
 pub const LONG_TIMEOUT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
@@ -99,7 +99,7 @@ impl TestCluster {
         self.with(id, |node| node.set_environment(name, value));
     }
 
-    /// From its next start on, the node runs this program. It must be a build with fault injection.
+    /// Uses the given binary from the node's next start. It must be built with fault injection.
     pub fn runs(&self, id: u64, binary: &Path) {
         self.with(id, |node| node.set_binary(binary));
     }
@@ -242,13 +242,13 @@ impl TestCluster {
         key.clone_into(&mut self.layout.root_key);
     }
 
-    /// Sets the difference between a node's wall clock and the machine's, milliseconds. The kernel
-    /// does not call this clock synchronised.
+    /// Sets the offset of a node's wall clock from the machine's, in milliseconds. The kernel
+    /// reports the clock as unsynchronized.
     pub fn step_wall_clock(&self, id: u64, offset_ms: i64) {
         self.layout.write_wall_offset(id, offset_ms, false);
     }
 
-    /// Like [`Self::step_wall_clock`], but the kernel calls the clock synchronised.
+    /// Like [`Self::step_wall_clock`], but the kernel reports the clock as synchronized.
     pub fn synchronise_wall_clock(&self, id: u64, offset_ms: i64) {
         self.layout.write_wall_offset(id, offset_ms, true);
     }
@@ -346,7 +346,7 @@ impl TestCluster {
         })
     }
 
-    /// The answer to `/readyz?verbose` on a node's `api` listener.
+    /// Returns the response to `/readyz?verbose` on a node's `api` listener.
     #[must_use]
     pub fn readyz(&self, id: u64) -> Option<HttpAnswer> {
         self.client("readyz")

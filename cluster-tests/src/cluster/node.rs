@@ -1,4 +1,4 @@
-//! The process of one node: starts it, sends it signals and ends it.
+//! Starts, signals, and stops the process of one node.
 
 use super::files::Seat;
 use rustix::process::Signal;
@@ -57,7 +57,7 @@ impl NodeProcess {
         self.seat.environment.retain(|(known, _)| known != name);
     }
 
-    /// Sets the program for the next starts.
+    /// Sets the binary to use for subsequent starts.
     pub(super) fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.seat.binary);
     }

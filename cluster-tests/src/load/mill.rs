@@ -1,5 +1,5 @@
-//! Makes very many revocations cheaply. A user who may have only one session ends the old session
-//! by starting a new one. So each write is a start and a revocation in one log entry.
+//! Generates many revocations cheaply. When a user is limited to one session, each new session
+//! evicts the previous one, so a single log entry both creates and revokes a session.
 
 use super::wire::{self, Wire, WireReply};
 use crate::client::index_of;

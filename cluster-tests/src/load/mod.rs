@@ -56,7 +56,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 fn go_on(cluster: &TestCluster, number: u64, mut rng: Rng, nodes: &[u64], over: &AtomicBool) {
-    // No story logs this user in, so the history has all of its starts.
+    // No other client logs in as this user, so the history contains all of its logins.
     let user = format!("load-{number}");
     let (client, mut redis) = (
         cluster.client(&user).without_retries(),

@@ -1,4 +1,4 @@
-//! A receiver of webhooks that keeps all messages, and can fail.
+//! A webhook receiver that records every message and can simulate failures.
 
 use super::server::Server;
 use super::unix_seconds;

@@ -1,4 +1,4 @@
-//! An HTTP server that takes one request on each connection, and one connection after the other.
+//! An HTTP server that handles connections sequentially, with one request per connection.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};

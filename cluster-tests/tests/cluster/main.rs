@@ -35,7 +35,7 @@ const SHORT_LOG: &str = "[raft]\npurge_keep_entries = 0\n";
 #[track_caller]
 #[expect(
     clippy::cast_precision_loss,
-    reason = "an index of a story is small, and a metric is a float"
+    reason = "log indexes in tests are small, and metrics are floats"
 )]
 fn snapshot_and_purge(cluster: &TestCluster, nodes: &[u64]) -> u64 {
     let client = cluster.client("snapshot");

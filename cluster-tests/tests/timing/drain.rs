@@ -1,11 +1,11 @@
-//! SIGTERM drains a node: it finishes the running requests, hands over leadership, and exits with
-//! code 0 within ten seconds.
+//! SIGTERM drains a node: it finishes in-flight requests, transfers leadership, and exits with
+//! status 0 within ten seconds.
 //!
-//! 1. Clients start, authenticate and revoke on all nodes.
-//! 2. Twice, the leader gets SIGTERM. It exits in time with code 0, and logs no error. The others
-//!    go on, and it is restarted.
-//! 3. Every request that was sent before the signal got its response. (A connection that is opened
-//!    while the listener closes may be lost.)
+//! 1. Clients create, authenticate, and revoke sessions on all nodes.
+//! 2. The leader receives SIGTERM, exits in time with status 0, and logs no errors. The other nodes
+//!    keep serving, and it is restarted. This happens twice.
+//! 3. Every request sent before the signal gets a response. (A connection opened while the listener
+//!    is closing may be dropped.)
 
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,13 +1,14 @@
-//! G2, G3: with the default settings, a cluster works across oceans.
+//! G2, G3: a cluster works across continents with the default settings.
 //!
-//! 1. Three nodes form their cluster with round trips of 90, 160 and 240 ms. Node 1 forms it, but is far
-//!    from both others, so the leadership moves.
-//! 2. Each node takes logins and logouts. A strict read at another node refuses the ended session.
-//! 3. Meanwhile, the leader stays, and the status shows the round trips. It also says that the loss of
-//!    the leader takes longer than `max_staleness`, and which value is enough.
-//! 4. The leader's region is cut off. The others elect a leader, and end a session.
+//! 1. Three nodes form a cluster with round-trip times of 90, 160, and 240 ms. Node 1 bootstraps
+//!    the cluster but is far from both other nodes, so leadership moves.
+//! 2. Each node handles logins and logouts. A strict read on another node rejects the revoked
+//!    session.
+//! 3. Leadership stays stable, and the status shows the round-trip times. It also warns that leader
+//!    failover takes longer than `max_staleness` and suggests a sufficient value.
+//! 4. The leader's region is partitioned. The other nodes elect a leader and revoke a session.
 //!
-//! In the second test, a distant region has a learner.
+//! The second test places a learner in a distant region.
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
@@ -147,7 +148,7 @@ fn parallel_pages_are_answered(cluster: &TestCluster) {
     expect_saved(SAVES - 2);
     assert_eq!(near.get(KEY).expect("an answer").as_ref(), values.last());
 
-    // One after the other, the reads would take 70 s, and so would the renewals.
+    // Run sequentially, the reads would take 70 s, and so would the renewals.
     let value = RedisAnswer::Value(Some(values[SAVES - 1].clone().into_bytes()));
     for (command, expected) in [
         (&["GET", KEY][..], value),

@@ -1,13 +1,13 @@
-//! G2, G3: all sessions that started before a moment end at once, and no node becomes stale
-//! meanwhile.
+//! G2, G3: all sessions created before a cutoff are revoked at once without any node becoming
+//! stale.
 //!
-//! 1. Three nodes have 6,000 sessions of 600 users. A dry run counts them. A moment in the future
-//!    is refused.
-//! 2. All sessions that started before a moment are revoked through a follower. One log entry does
-//!    this: the feed sends one revocation of scope `all`. Until the last ending is written, every
-//!    node is asked again and again, and none is stale.
-//! 3. Every node refuses the sessions that started before the moment, and accepts the one that
-//!    started at it. `explain` gives the reason.
+//! 1. Three nodes hold 6,000 sessions for 600 users, and a dry run counts them. A cutoff in the
+//!    future is rejected.
+//! 2. The sessions are revoked through a follower with a single log entry, and the feed sends one
+//!    revocation with scope `all`. Every node is polled until the last session is marked as ended,
+//!    and none is stale.
+//! 3. Every node rejects sessions created before the cutoff and accepts the one created exactly at
+//!    it. `explain` returns the reason.
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock;

@@ -1,16 +1,14 @@
-//! G1, G2: the three commands in docs/getting-started.md make a cluster of three empty machines.
+//! G1, G2: the three commands in docs/getting-started.md form a cluster from three empty machines.
 //!
-//! 1. Machine 1 runs `curfew serve --advertise`, and makes an invitation for two nodes.
-//! 2. Machine 2 joins. It has a copy of the data but no vote, since two voters tolerate no more
-//!    failures than one.
-//! 3. Machine 3 joins, and within 30 s all three vote.
-//! 4. Machine 4 tries the used invitation, and is told that it has been used. No member is left
-//!    behind.
-//! 5. Neither the secret of the invitation nor the cluster secret went in the clear over the cable
-//!    of machine 2.
-//! 6. Machine 2 is killed and runs `curfew join` again. It needs no invitation, and is the same
-//!    node.
-//! 7. Machine 1 is killed, and the other two go on.
+//! 1. Machine 1 runs `curfew serve --advertise` and creates an invitation for two nodes.
+//! 2. Machine 2 joins. It replicates the data but does not vote, because two voters tolerate no
+//!    more failures than one.
+//! 3. Machine 3 joins, and all three become voters within 30 s.
+//! 4. Machine 4 tries the invitation and gets an error that it is used up. No extra member remains.
+//! 5. Neither the invitation secret nor the cluster secret crossed machine 2's link in plaintext.
+//! 6. Machine 2 is killed and reruns `curfew join`. It rejoins as the same node without an
+//!    invitation.
+//! 7. Machine 1 is killed, and the other two keep serving.
 
 use cluster_tests::binary;
 use cluster_tests::clock::now_us;

@@ -1,16 +1,16 @@
-//! G4: after the response to a confirmed revocation, no node and no verifier accepts the session.
-//! The response comes in time, whatever is broken.
+//! G4: once a confirmed revocation returns, no node or verifier accepts the session. The response
+//! arrives in time regardless of failures.
 //!
-//! 1. There are three nodes and three verifiers. Readers ask all of them all the time, each node by
-//!    token and by JWT. While all are healthy, all confirm a revocation.
-//! 2. A follower is paused (SIGSTOP). The connections of one verifier are held, those of another
-//!    are slow. A session and a user are revoked everywhere at the same time, through two nodes,
-//!    and then everything that was issued before a moment. Each response comes within the bound,
-//!    and says which leases had to expire.
-//! 3. After each response, none of them accepts: not the healthy ones, and not the verifier that is
-//!    cut off. Nor does the paused node, which is resumed when its kernel has requests that began
-//!    after the response. Held data that arrives late, all at once, changes nothing.
-//! 4. When all are healthy again, all of them accept the session that was spared.
+//! 1. Readers continuously query three nodes (by token and by JWT) and three verifiers. While
+//!    healthy, all of them confirm a revocation.
+//! 2. A follower is paused (SIGSTOP), one verifier's connections are held, and another's are
+//!    slowed. A session and a user are revoked everywhere concurrently through two nodes, followed
+//!    by everything issued before a cutoff. Each response arrives within the bound and lists the
+//!    leases that had to expire.
+//! 3. After each response, nothing accepts the session: not the healthy nodes and verifiers, the
+//!    partitioned verifier, or the paused node, which is resumed once its kernel has queued
+//!    requests sent after the response. A late burst of held data makes no difference.
+//! 4. Once healthy again, all of them accept the session that was not revoked.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient, StartedSession};
@@ -32,7 +32,7 @@ use std::time::Duration;
 const NODE_PACE: Duration = Duration::from_millis(25);
 /// The delay in each direction of the slow verifier's connections.
 const SLOW_MS: u64 = 200;
-/// How long the readers go on asking after a response.
+/// How long the readers keep querying after a response.
 const WATCHED: Duration = Duration::from_millis(1_200);
 /// After the last response, each reader must get at least this many answers about the revoked
 /// sessions.

@@ -1,19 +1,19 @@
-//! G1, G7, G9: a cluster is upgraded node by node, while it serves requests.
+//! G1, G7, G9: a cluster keeps serving requests during a rolling upgrade.
 //!
-//! 1. Three nodes run the earlier release. A setting of the policy that only this release knows
-//!    cannot be changed, and the refusal has the reason.
-//! 2. Node 3 is stopped. The other two start as this release, and have never heard node 3. They
-//!    refuse the change too: node 3 could not read it when it comes back.
-//! 3. One node after the other is stopped, and started as this release. Meanwhile clients start,
-//!    authenticate and revoke on all nodes. One client knows all addresses, and sends a start to
-//!    the next node when a node does not do it. None of its starts fails.
-//! 4. When all nodes run this release, the change is made. Node 4 joins by hand and takes the place
-//!    of node 3, while the clients go on.
-//! 5. Node 4 starts again as the earlier release. The others refuse it, because it cannot read the
-//!    log any more. As this release, it works again.
+//! 1. Three nodes run the earlier release. Changing a policy setting that only the current release
+//!    supports fails with an explanation.
+//! 2. Node 3 stops. The other two restart on the current release and have had no contact with node
+//!    3. They also reject the change, because node 3 could not read it on its return.
+//! 3. The nodes restart on the current release one at a time while clients create, authenticate,
+//!    and revoke sessions on all of them. One client knows every address and retries on the next
+//!    node when a request is not applied. None of its logins fail.
+//! 4. Once all nodes are upgraded, the change succeeds. Node 4 joins manually and replaces node 3
+//!    while the clients keep running.
+//! 5. Node 4 restarts on the earlier release. The others reject it because it can no longer read
+//!    the log. It works again on the current release.
 //!
-//! The earlier release is this program with an older peer protocol, or the program that the
-//! variable `CURFEW_EARLIER_BIN` names: a debug build of commit `70f2a7d`.
+//! The earlier release is either the current binary with an older peer protocol, or the binary in
+//! `CURFEW_EARLIER_BIN`, which is a debug build of commit `70f2a7d`.
 
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock;
@@ -126,7 +126,7 @@ fn nodes_are_upgraded_one_by_one() {
     cluster.kill(4);
     as_earlier(4);
     cluster.start(4);
-    // The program of the earlier release ends when it reads its own data.
+    // The earlier release's binary exits when it reads its data directory.
     let (refused_by, reason) = match earlier_program {
         Some(_) => (4, "has the store format"),
         None => (1, "node 4 speaks peer protocols"),

@@ -110,7 +110,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
                 .await
                 .expect("the node starts");
             tell.send((running.addresses(), running.cluster().view().clone()))
-                .expect("the story waits");
+                .expect("the test is waiting");
             reported.recv().await;
             let _ = ended.send(running.stop().await);
         });

@@ -52,7 +52,7 @@ fn start_as(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
         actix_web::rt::System::new().block_on(async move {
             let telemetry = Telemetry::metrics_only().expect("the only recorder of this process");
             let running = Sidecar::start(settings, telemetry).expect("the sidecar starts");
-            tell.send(running.address()).expect("the story waits");
+            tell.send(running.address()).expect("the test is waiting");
             // The sidecar runs until the process ends.
             std::future::pending::<()>().await;
         });

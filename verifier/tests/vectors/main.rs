@@ -57,7 +57,7 @@ fn read(path: &Path) -> Scenario {
     assert_eq!(
         path.file_stem().and_then(|it| it.to_str()),
         Some(scenario.name.as_str()),
-        "a file has the name of its story"
+        "a file is named after its scenario"
     );
     scenario
 }

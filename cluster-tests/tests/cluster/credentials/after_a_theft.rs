@@ -1,18 +1,18 @@
-//! A thief has the data of a node and the cluster secret. `curfew secret replace --leaked` ends
-//! what the thief can use.
+//! An attacker obtains a node's data and the cluster secret. `curfew secret replace --leaked`
+//! revokes everything the attacker could use.
 //!
-//! 1. Three nodes have sessions, and one of these was started with an `Idempotency-Key`. A verifier
-//!    and a sidecar follow them. The data directory of node 1 is copied.
-//! 2. The thief starts the copy as a separate cluster, on node 4. It signs a JWT that the verifier
-//!    and the sidecar accept, and it shows the session token that was started with an
+//! 1. Three nodes hold sessions, one of which was created with an `Idempotency-Key`. A verifier and
+//!    a sidecar follow the nodes. Node 1's data directory is copied.
+//! 2. The attacker starts the copy as a separate cluster on node 4. It signs a JWT that the
+//!    verifier and sidecar accept, and reveals the token of the session created with an
 //!    `Idempotency-Key`.
-//! 3. Nodes 1 and 2 get a new secret. The command refuses, and names node 3. Once node 3 has the
-//!    secret too, the command does its work, while the verifier and the sidecar go on.
-//! 4. The nodes, the verifier and the sidecar refuse the forged JWT. No node accepts the session
-//!    tokens or the old root key. Every node purges the log that has the old keys.
-//! 5. A second run says what was done, and changes nothing.
-//! 6. The nodes restart with the new secret alone, and start sessions. With the old secret alone,
-//!    node 3 is refused.
+//! 3. Nodes 1 and 2 get a new secret. The command fails and identifies node 3. Once node 3 also has
+//!    the secret, the command succeeds while the verifier and sidecar keep running.
+//! 4. The nodes, verifier, and sidecar reject the forged JWT. No node accepts the session tokens or
+//!    the old root key. Every node purges the log entries that contain the old keys.
+//! 5. A second run reports the earlier result and makes no changes.
+//! 6. The nodes restart with only the new secret and create sessions. With only the old secret,
+//!    node 3 is rejected.
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};
@@ -28,7 +28,7 @@ const OLD: &str = FIRST_SECRET;
 const NEW: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 /// The issuer of a cluster whose settings name none.
 const ISSUER: &str = "http://127.0.0.1:7400";
-/// The id of the thief's node.
+/// The ID of the attacker's node.
 const THIEF: u64 = 4;
 const KEY: &str = "login-8e03978e";
 
@@ -278,8 +278,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Runs the command at node 1 with the present root key. It keeps the API keys. Runs it again while
-/// the nodes have no leader.
+/// Runs the command against node 1 with the current root key, keeping the API keys. Retries while
+/// the cluster has no leader.
 fn replace(cluster: &TestCluster, out: &Path) -> (bool, String) {
     wait_until("the nodes answer the command", || {
         let (done, said) = replace_once(cluster, out);
@@ -371,7 +371,7 @@ fn accepted_everywhere(cluster: &TestCluster, session: &StartedSession) {
 #[track_caller]
 #[expect(
     clippy::cast_precision_loss,
-    reason = "an index of a story is small, and a metric is a float"
+    reason = "log indexes in tests are small, and metrics are floats"
 )]
 fn purged(cluster: &TestCluster, index: u64) {
     for node in 1..=3 {

@@ -1,17 +1,16 @@
-//! The cluster secret is changed on three nodes, one restart after the other, and no valid request
-//! is refused meanwhile.
+//! The cluster secret is changed on three nodes with rolling restarts, and no valid request is
+//! rejected in the process.
 //!
-//! 1. Clients start, authenticate and revoke on all nodes. One session is refreshed by its first
-//!    JWT all the time.
-//! 2. Nodes 1 and 2 are restarted with both secrets, node 3 not yet. Node 1 lists the new secret
-//!    first. Asked to rewrap the keys, it refuses and names node 3, which lacks that secret. Node 2
-//!    lists the old secret first. Asked to rewrap, it changes nothing, because the keys are wrapped
-//!    with that secret already.
-//! 3. All nodes have both secrets, the new one first. A key that is made now is still wrapped with
-//!    the old one. Node 3 stops.
-//! 4. The signing keys are rewrapped. Nodes 1 and 2 are restarted with the new secret alone.
-//! 5. Node 3 starts with the new secret alone, and does not know of the rewrap yet. It is admitted,
-//!    catches up, and opens the keys.
+//! 1. Clients create, authenticate, and revoke sessions on all nodes. One session is refreshed
+//!    continuously using its first JWT.
+//! 2. Nodes 1 and 2 restart with both secrets. Node 1 lists the new secret first and refuses to
+//!    rewrap the keys, reporting that node 3 lacks that secret. Node 2 lists the old secret first,
+//!    so a rewrap there changes nothing: the keys are already wrapped with it.
+//! 3. All nodes have both secrets, with the new one first. A key generated now is still wrapped
+//!    with the old secret. Node 3 stops.
+//! 4. The signing keys are rewrapped. Nodes 1 and 2 restart with only the new secret.
+//! 5. Node 3 starts with only the new secret, unaware of the rewrap. It is admitted, catches up,
+//!    and decrypts the keys.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
@@ -93,8 +92,8 @@ fn secret_changes_without_a_refused_request() {
         );
         refreshed(&cluster, &client, &session);
 
-        // Only two of three nodes run, so each restart leaves the cluster without a majority for a
-        // moment. Requests then get a 503, which is no refusal.
+        // Only two of three nodes are running, so each restart briefly loses quorum. Requests then
+        // get a 503, which is not a rejection.
         for node in [1, 2] {
             cluster.terminate(node);
             cluster.give_secrets(node, &[NEW]);
@@ -151,11 +150,11 @@ fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
     );
 }
 
-/// 1. Node 3 is restarted with a secret that no other node has, and later with the new secret
-///    alone, before the keys were rewrapped.
-/// 2. Each time it is refused for that reason. Both sides say so in their logs, and node 3 also in
-///    `/readyz` and in `waiting_for`. The other two nodes go on.
-/// 3. With the right secrets it is admitted again.
+/// 1. Node 3 restarts with a secret that no other node has, and later with only the new secret,
+///    before the keys are rewrapped.
+/// 2. It is rejected both times. Both sides log the reason, and node 3 also reports it in `/readyz`
+///    and `waiting_for`. The other two nodes keep serving.
+/// 3. With the correct secrets, node 3 is admitted again.
 #[test]
 fn wrong_secret_is_refused_with_its_reason() {
     let cluster = TestCluster::formed("another_secret-wrong", 3);

@@ -1,20 +1,20 @@
-//! An API key is the same on every node, through rotations, leader kills, restarts and snapshots.
-//! Its revocation reaches every node.
+//! API keys stay consistent on all nodes across rotations, leader crashes, restarts, and snapshots,
+//! and their revocation reaches every node.
 //!
-//! 1. A key is made through a follower, and every node accepts it. It is rotated with an overlap.
-//!    Every node accepts both secrets, also after the leader was killed, until another rotation
-//!    ends the overlap.
-//! 2. A key with open streams on all nodes is revoked. The streams end, and every
-//!    node refuses the key.
-//! 3. A node is cut off while another key is revoked. It does no write for that key. Once it is
-//!    connected again, it refuses the key.
-//! 4. All nodes are killed and restarted, and a fourth joins by snapshot. All of them know the same
+//! 1. A key is created through a follower, and every node accepts it. After a rotation with an
+//!    overlap, every node accepts both secrets, even after the leader is killed, until another
+//!    rotation ends the overlap.
+//! 2. A key with open streams on all nodes is revoked. The streams close, and every node rejects
+//!    it.
+//! 3. A node is partitioned while another key is revoked. It applies no writes for that key, and
+//!    rejects the key after reconnecting.
+//! 4. All nodes are killed and restarted, and a fourth joins from a snapshot. All have the same
 //!    keys.
-//! 5. In another cluster, an acknowledged change of a key counts at once on the other nodes. They
-//!    accept a new key with the next request. They refuse a revoked key if the request is `strict`
-//!    or has the position of the revocation. A restarted node that cannot know the keys yet says
-//!    so.
-//! 6. No log and no disk contains any of these secrets (as after every test).
+//! 5. In another cluster, an acknowledged key change takes effect immediately on the other nodes.
+//!    They accept a new key on the next request, and reject a revoked key if the request is
+//!    `strict` or includes the revocation's position. A restarted node reports that it cannot know
+//!    the keys yet.
+//! 6. As after every test, none of these secrets appear in logs or on disk.
 
 use cluster_tests::client::{ReadLevel, RecordingClient, WriteOutcome};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,12 +1,13 @@
-//! A rewrap says that it is complete only when no node needs the old secret.
+//! A rewrap reports completion only when no node needs the old secret.
 //!
-//! 1. Three nodes have more stored sessions than one entry rewraps. Node 3 runs the release before.
-//! 2. All get a new secret. A rewrap reports what is left, and names the cause. The answer to a theft
-//!    refuses to keep the sessions.
-//! 3. Node 3 is upgraded, but lists the old secret first. A rewrap names it.
-//! 4. Node 3 lists the new secret first. One rewrap moves all keys, while users log in at another
-//!    node: each login gives its key a new place.
-//! 5. With the new secret alone, every node decrypts every key.
+//! 1. Three nodes hold more stored sessions than one log entry can rewrap. Node 3 runs the previous
+//!    release.
+//! 2. All nodes get a new secret. A rewrap reports what remains and why. Replacing a compromised
+//!    secret refuses to keep the sessions.
+//! 3. Node 3 is upgraded but lists the old secret first, which a rewrap reports.
+//! 4. Node 3 lists the new secret first. A single rewrap migrates all keys while users log in
+//!    through another node; each login moves its key to a new location.
+//! 5. With only the new secret, every node can decrypt every key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

@@ -1,15 +1,14 @@
-//! G6: the signing key rotates by schedule while leaders die, and no healthy JWT is refused: by no
-//! node, by no verifier that follows the feed, and by no verifier that fetched the keys only once,
-//! before the rotation.
+//! G6: the signing key rotates on schedule while leaders crash. No valid JWT is rejected by a node,
+//! by a verifier that follows the feed, or by one that fetched the keys only before the rotation.
 //!
-//! 1. The next key is published for a minute before it signs, and a key signs for a minute. The
-//!    policy allows no shorter times.
-//! 2. Clients start sessions and authenticate on all nodes. Every JWT is presented to every node
-//!    and to two verifiers. One verifier fetches the keys once, at the beginning. The other fetches
-//!    them after every `keys` event of the feed.
-//! 3. Leaders are killed and restarted before the rotation and at about the time of it. A restarted
-//!    node does not know the cluster time yet. The leeway is 0, so it hides no error.
-//! 4. The old signing key still verifies, there is one signer, and the keys rotated exactly once.
+//! 1. The next key is published one minute before it starts signing, and each key signs for one
+//!    minute. These are the shortest periods that the policy allows.
+//! 2. Clients create and authenticate sessions on all nodes. Every JWT is presented to every node
+//!    and to two verifiers. One verifier fetches the keys once at startup, and the other after
+//!    every `keys` event.
+//! 3. Leaders are killed and restarted before and around the rotation. A restarted node does not
+//!    yet know the cluster time. The leeway is 0 so that it cannot mask errors.
+//! 4. The old key still verifies, exactly one key signs, and the keys rotated exactly once.
 
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,

@@ -1,16 +1,16 @@
-//! G6: a signing key is withdrawn, and only its JWTs are refused.
+//! G6: withdrawing a signing key invalidates only the JWTs that it signed.
 //!
-//! 1. Sessions get JWTs of a first key. The key is rotated by force. More sessions get JWTs of a
-//!    second key.
-//! 2. A follower is cut off. The second key is withdrawn through the other follower. The feed
-//!    reports that in one entry.
-//! 3. Both connected nodes refuse the JWTs of the second key and accept those of the first. Every
-//!    session goes on with its token, and gets JWTs of a third key. A verifier that fetches the
-//!    keys at the feed's `keys` event has that key.
-//! 4. The node that is cut off cannot know of it. Its JWKS comes with `max-age=0`, so that caches
-//!    do not keep it.
-//! 5. The leader is killed and restarted, and the link heals. All three nodes agree. A second
-//!    withdrawal of the key changes nothing.
+//! 1. Sessions get JWTs signed by the first key. After a forced rotation, more sessions get JWTs
+//!    signed by the second key.
+//! 2. One follower is partitioned, and the second key is withdrawn through the other. The feed
+//!    reports the withdrawal in a single entry.
+//! 3. Both connected nodes reject JWTs from the second key and accept those from the first. All
+//!    session tokens remain valid and get JWTs from a third key. A verifier that fetches keys on
+//!    the feed's `keys` event has that key.
+//! 4. The partitioned node cannot know about the withdrawal. It serves its JWKS with `max-age=0` to
+//!    prevent caching.
+//! 5. The leader is killed and restarted, the partition heals, and all three nodes agree.
+//!    Withdrawing the key again has no effect.
 
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,

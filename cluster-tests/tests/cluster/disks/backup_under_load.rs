@@ -1,10 +1,9 @@
-//! G9: a backup has the state of one moment, also while clients write and leaders fail.
+//! G9: a backup is a consistent point-in-time copy, even during writes and leader failures.
 //!
-//! 1. Clients start, authenticate and revoke on all nodes. Meanwhile each node is asked for one
-//!    backup after another, and the leader is killed twice.
-//! 2. Every backup that was saved is whole. A backup that a killed node could not finish leaves no
-//!    file.
-//! 3. When the clients have stopped, a backup of each node has the same state digest as that node.
+//! 1. Clients create, authenticate, and revoke sessions on all nodes. Meanwhile, each node is
+//!    backed up repeatedly and the leader is killed twice.
+//! 2. Every saved backup is intact. A backup interrupted by a crash leaves no file.
+//! 3. After the clients stop, each node's backup has the same state digest as the node.
 
 use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,12 +1,13 @@
-//! G1: a node does not start on a damaged or foreign data directory. It prints one error and leaves
-//! the directory as it is.
+//! G1: a node refuses to start on a damaged or foreign data directory. It prints one error and
+//! leaves the directory unchanged.
 //!
-//! 1. A node writes data and stops. Copies of its directory are damaged, each in one way. One
-//!    directory has only a file of another program.
-//! 2. A node is started on each of them. It exits by itself with an error code, prints one error,
-//!    and changes nothing. (sled may tidy up its own files.) A second start does the same. So does
-//!    a start on the directory of node 1 with the settings of node 2.
-//! 3. A second process on a directory in use is refused in the same way, and the first goes on.
+//! 1. A node writes data and stops. Each copy of its directory is damaged in a different way. One
+//!    directory contains only another application's file.
+//! 2. A node started on any of them prints one error and exits with a nonzero status without
+//!    changing anything (sled may clean up its own files). The same happens on a second start, and
+//!    when node 1's directory is used with node 2's settings.
+//! 3. A second process on a directory that is in use fails the same way, and the first keeps
+//!    running.
 
 use cluster_tests::binary;
 use cluster_tests::client::ReadLevel;
@@ -18,8 +19,8 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn damaged_or_foreign_directory_stops_the_node() {
-    // The spare, node 2, never runs on its own directory. Its settings have other ports than node
-    // 1, so that a process can run beside node 1.
+    // The spare, node 2, never runs on its own directory. Its settings use different ports, so a
+    // process can run alongside node 1.
     let cluster = TestCluster::planned(ClusterPlan::new("damaged_directory", 1).spares(1));
     cluster.start(1);
     cluster.all_fresh();

@@ -1,13 +1,13 @@
-//! G1, G5: disks are put back from copies, as the restore of a virtual machine does. No node that
-//! calls itself ready accepts a session that was revoked afterwards.
+//! G1, G5: disks are restored from copies, as when a virtual machine is restored. No node that
+//! reports ready accepts a session that was revoked after the copies were taken.
 //!
-//! 1. One of three disks is old. The others recognise it, also after both were restarted. They go
-//!    on without it.
-//! 2. All disks are put back from copies that were made one after the other. Two of them cannot
-//!    know what the third has, so they wait for it. Then the newest disk leads, and nothing that it
-//!    has is lost.
-//! 3. Two disks are put back from copies of one moment, and go on. The third disk is newer than
-//!    both. Its node serves nothing more, and says what to do.
+//! 1. One of three disks is outdated. The other nodes detect this, even after both restart, and
+//!    continue without it.
+//! 2. All disks are restored from copies taken at different times. Two nodes cannot know what the
+//!    third contains, so they wait for it. The node with the newest disk then becomes leader, and
+//!    none of its data is lost.
+//! 3. Two disks are restored from simultaneous copies, and their nodes continue. The third node,
+//!    whose disk is newer than both, stops serving and reports how to fix the problem.
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::cluster::MAX_STALENESS_MS;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// More than `max_staleness`, and twice the longest election time-out.
+/// Longer than `max_staleness`, and twice the maximum election timeout.
 const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
 
 #[test]

@@ -1,22 +1,24 @@
-//! G1, G5: an operator gets past an entry that ends every node, by docs/run/failed-entry.md.
+//! G1, G5: an operator follows docs/run/failed-entry.md to recover from a log entry that crashes
+//! every node.
 //!
-//! A periodic task writes the entry:
-//! 1. A session expires, and the entry `Expire` panics. The nodes end with the line of the page, also
-//!    at the next start.
-//! 2. The command of the page refuses wrong indexes, and changes nothing without a confirmation.
-//! 3. Confirmed, and with the setting of the page, the node goes on. Sessions and JWTs stay; the
-//!    revoked and the expired session stay ended. Two empty nodes join, and the findings name the task.
+//! When a periodic task writes the entry:
+//! 1. A session expires, and the `Expire` entry panics. The nodes exit with the documented log
+//!    line, and do so again on restart.
+//! 2. The documented command rejects incorrect indexes and makes no changes without confirmation.
+//! 3. After confirmation, the node runs with the documented setting. Sessions and JWTs remain
+//!    valid, and the revoked and expired sessions stay ended. Two empty nodes join, and the
+//!    findings identify the task.
 //!
-//! A request writes it:
-//! 1. While the followers are paused, the leader appends a revocation, the failing entry, and another
-//!    revocation. So it applies them together.
-//! 2. The new cluster has the first revocation. The command lists the others.
-//! 3. The old nodes are started by mistake, with a corrected release. They stop serving, and both
-//!    clusters say so. They serve again only after a restart without the recovered node.
+//! When a request writes the entry:
+//! 1. While the followers are paused, the leader appends a revocation, the failing entry, and
+//!    another revocation, so it applies all three in one batch.
+//! 2. The new cluster contains the first revocation. The command lists the remaining entries.
+//! 3. The old nodes are started by mistake with a fixed release. They stop serving, and both
+//!    clusters report it. They serve again only after restarting without the recovered node.
 //!
-//! A single node cannot decode the entry, and goes on in the same way. A leader that has lost its
-//! followers before the commit is refused, because another leader may have replaced its entries. A command
-//! that is killed loses nothing, and no disabled task writes its entry.
+//! A single node that cannot decode the entry recovers the same way. Recovery is refused on a
+//! leader that lost its followers before the commit, because another leader may have replaced its
+//! entries. Killing the command loses no data, and disabled tasks write no entries.
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
@@ -55,7 +57,7 @@ impl Scenario {
         Self { cluster, fault }
     }
 
-    /// Disables the tasks that a young cluster runs, so that the story knows each new entry.
+    /// Disables the tasks that run in a new cluster, so that the test controls every new entry.
     fn write_only_on_request(&self) {
         let tasks = "[audit, touch, note_api_keys, raise_level, share_audit_log]";
         for node in 1..=3 {
@@ -81,7 +83,7 @@ impl Scenario {
         (line.to_owned(), index.unwrap_or_else(|| panic!("{log}")))
     }
 
-    /// Starts the command of the page on the machine of a node, and types the answer.
+    /// Starts the documented command on a node's machine and enters `answer` at the prompt.
     fn start_recovery(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> Child {
         let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
         let words = page_line("curfew recover quorum").split(' ').skip(1);
@@ -386,8 +388,8 @@ fn killed_recovery_loses_nothing() {
     assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
     let (_, index) = scenario.last_line(node, 1);
 
-    // These appear one after the other while the old store moves aside. A kill that comes too late
-    // finds the new cluster, so the next command is refused.
+    // These paths appear in order while the old store is moved aside. If the kill comes too late,
+    // the new cluster already exists and the next command is refused.
     let aside = cluster.data_dir(node).join("before-recovery");
     for step in [aside.clone(), aside.join("FORMAT")] {
         let mut child = scenario.start_recovery(node, index, "", &["--yes"]);

@@ -118,8 +118,8 @@ fn findings_of_the_only_disk_end() {
     finding_begins(&cluster, 1, "healthy");
 }
 
-/// Gives a node a disk of its own, of 60 MB. That is less than the least free space of a leader. Returns
-/// whether this user may do that.
+/// Gives a node a dedicated 60 MB disk, which is below a leader's minimum free space. Returns
+/// whether the current user has permission to do so.
 fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
     const ALONE: &str = "unshare --user --map-root-user --mount";
     if !succeeds(&format!("{ALONE} mount -t tmpfs tmpfs /mnt")) {

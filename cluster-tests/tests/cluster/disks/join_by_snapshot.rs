@@ -1,12 +1,13 @@
-//! G1, G9: an empty node joins by snapshot, and can then take the place of another node.
+//! G1, G9: an empty node joins from a snapshot and can then replace another node.
 //!
-//! 1. Three nodes have sessions and revocations. They take snapshots and purge their logs up to
-//!    them.
-//! 2. A fourth, empty node is added as a learner. It gets the snapshot and has the same state.
-//! 3. It is promoted. One of the first three is killed for good. The others go on, and the fourth
-//!    answers correctly.
+//! 1. Three nodes with sessions and revocations take snapshots and purge the log entries they
+//!    cover.
+//! 2. A fourth, empty node is added as a learner. It installs the snapshot and reaches the same
+//!    state.
+//! 3. It is promoted, and one of the original nodes is killed permanently. The others keep serving,
+//!    and the fourth returns correct results.
 //!
-//! If the connection of a small snapshot is lost without a reset, the leader sends it again soon.
+//! If the connection for a small snapshot is lost without a reset, the leader resends it promptly.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,17 +1,16 @@
-//! G1, G5: one node of three survives, and goes on without accepting what was revoked.
+//! G1, G5: the only survivor of three nodes recovers without accepting revoked credentials.
 //!
-//! 1. `curfew recover quorum` asks on a stopped follower. Before the operator answers, the node
-//!    runs again and gets a new session. The command notices that, and changes nothing.
-//! 2. The follower misses a revocation. Then all nodes stop, and the two that have it lose their
-//!    disks.
-//! 3. The survivor runs without a majority, and makes a backup of what it has.
-//! 4. `curfew recover quorum` on the survivor shows what there is. Without a confirmation it
-//!    changes nothing.
-//! 5. Confirmed, it makes the survivor the only member of a new cluster. It accepts neither the
-//!    revoked session nor any other credential from before. New sessions start at once.
+//! 1. `curfew recover quorum` prompts for confirmation on a stopped follower. Before the operator
+//!    responds, the node runs again and receives a new session. The command detects this and makes
+//!    no changes.
+//! 2. The follower misses a revocation. All nodes stop, and the two that have it lose their disks.
+//! 3. The survivor runs without a quorum and backs up its data.
+//! 4. `curfew recover quorum` shows the survivor's state and makes no changes without confirmation.
+//! 5. Once confirmed, it makes the survivor the only member of a new cluster, which rejects the
+//!    revoked session and all other earlier credentials. New sessions can be created immediately.
 //! 6. Two empty nodes join. The recovery cannot be repeated by mistake.
 //!
-//! Empty nodes from `cluster.peers` get the ids of their settings, in any order of admission.
+//! Empty nodes from `cluster.peers` get their configured IDs regardless of admission order.
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};

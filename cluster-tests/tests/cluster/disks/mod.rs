@@ -1,4 +1,4 @@
-//! What was acknowledged survives kills, and lost or damaged disks.
+//! Acknowledged writes survive crashes and lost or damaged disks.
 
 mod backup_under_load;
 mod damaged_directory;

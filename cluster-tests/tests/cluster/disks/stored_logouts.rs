@@ -1,9 +1,10 @@
-//! Three nodes store the logouts beside their backups, in one directory.
+//! Three nodes write revocation log files alongside their backups in a shared directory.
 //!
-//! 1. Four users log in, and a backup is made.
-//! 2. A follower is killed, and a user logs out. The follower returns.
-//! 3. The leader is cut off, and a user logs out at the others. The parts of that node claim no later time.
-//! 4. A restore from all parts knows both logouts. So does one without the parts of the killed node.
+//! 1. Four users log in, and a backup is taken.
+//! 2. A follower is killed, a user logs out, and the follower restarts.
+//! 3. The leader is partitioned, and a user logs out through the other nodes. The partitioned
+//!    node's files do not claim to cover any later time.
+//! 4. A restore includes both logouts, with or without the killed node's files.
 
 use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

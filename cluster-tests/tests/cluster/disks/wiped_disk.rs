@@ -1,13 +1,13 @@
-//! G1, G5: a node with a wiped disk cannot help to undo what was acknowledged.
+//! G1, G5: a node with a wiped disk cannot cause acknowledged writes to be lost.
 //!
-//! 1. Node 3 is down. Nodes 1 and 2 acknowledge revocations.
-//! 2. Node 2 loses its disk, and node 1 goes down. Node 2, empty and with its old id, and node 3
-//!    are started. Together they would be a majority.
-//! 3. They must not go on without the log of node 1: neither is ready, no write is done, and no
+//! 1. While node 3 is down, nodes 1 and 2 acknowledge revocations.
+//! 2. Node 2 loses its disk, and node 1 goes down. Node 3 starts, as does node 2, which is empty
+//!    but has its old ID. Together they would form a quorum.
+//! 3. They must not proceed without node 1's log: neither is ready, no write is applied, and no
 //!    revoked session is accepted.
-//! 4. Node 1 comes back. Nodes 1 and 3 go on, and every acknowledged revocation holds. Node 2 stays
+//! 4. Node 1 returns. Nodes 1 and 3 resume with every acknowledged revocation, and node 2 stays
 //!    out.
-//! 5. Node 2 is removed, and a node with a new id takes its place.
+//! 5. Node 2 is removed and replaced by a node with a new ID.
 
 use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
 use cluster_tests::cluster::MAX_STALENESS_MS;

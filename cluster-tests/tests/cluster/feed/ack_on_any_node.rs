@@ -1,12 +1,11 @@
-//! G3: any node takes an acknowledgement, and answers with the clock of the node that serves the
+//! G3: any node accepts an acknowledgment and responds with the clock of the node serving the
 //! stream.
 //!
-//! 1. A verifier follows the feed on node 1. A session is revoked, and the stream sends the
-//!    revocation.
-//! 2. The verifier acknowledges it at each node, each time with another nonce. Every response has
-//!    the `boot` of node 1 and this nonce.
-//! 3. Every node refuses to acknowledge an index that was never sent, and does not find a
-//!    subscriber that does not exist.
+//! 1. A verifier follows the feed on node 1 and receives a revocation.
+//! 2. It acknowledges the revocation on each node with a different nonce. Every response contains
+//!    node 1's `boot` and that nonce.
+//! 3. Every node rejects an acknowledgment for an index that was never sent, and reports an unknown
+//!    subscriber as not found.
 
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;

@@ -1,4 +1,4 @@
-//! Each subscriber gets each revocation.
+//! Every subscriber receives every revocation.
 
 mod ack_on_any_node;
 mod stalled_subscriber;

@@ -1,15 +1,15 @@
-//! G8: very many revocations reach the subscribers without a gap or a duplicate, while leaders die
-//! and subscribers resume on other nodes.
+//! G8: subscribers receive a large number of revocations without gaps or duplicates while leaders
+//! crash and subscribers fail over.
 //!
-//! 1. There is a subscriber at each node, and a verifier. Each user may have one session, and
-//!    starts one after the other, so that every start ends a session.
-//! 2. Meanwhile, several times, the leader is killed, every subscriber is disconnected and resumes
-//!    at another node, and the killed node restarts.
-//! 3. Each subscriber got exactly the committed revocations, in order, byte for byte the same, and
-//!    no session twice. The verifier remembers as many, and never had to fetch the list again.
+//! 1. Each node has a subscriber, and one verifier is running. Users are limited to one session and
+//!    log in repeatedly, so every login revokes a session.
+//! 2. Several times during this load, the leader is killed, every subscriber is disconnected and
+//!    resumes on another node, and the killed node restarts.
+//! 3. Each subscriber received exactly the committed revocations, in order, with identical bytes
+//!    and no session twice. The verifier holds the same number and never had to refetch the list.
 //!
-//! `CURFEW_TEST_REVOCATIONS` sets the number of revocations. The default is small, for the usual
-//! run of all tests.
+//! `CURFEW_TEST_REVOCATIONS` sets the number of revocations. The default is small enough for
+//! routine test runs.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::cluster::TestCluster;

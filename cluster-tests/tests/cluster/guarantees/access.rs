@@ -1,4 +1,4 @@
-//! The rows rights, limits and audit.
+//! The `rights`, `limits`, and `audit` rows.
 
 use super::cells::Cells;
 use super::provider;

@@ -1,4 +1,4 @@
-//! The row applications. A shop and a forum have users with the same ids, who are other people.
+//! The `applications` row. A shop and a forum use the same user IDs for different people.
 
 use super::cells::{Cases, Cells};
 use super::provider;

@@ -1,4 +1,4 @@
-//! Runs the cells of a row side by side, so that they share one cluster and each of its faults.
+//! Runs the cells of a row concurrently, so that they share one cluster and its faults.
 
 use super::ways::{Origin, Way};
 use std::cell::RefCell;

@@ -1,5 +1,5 @@
-//! Compares the columns with the product's source: each listener, each kind of access to a route, and
-//! each module that uses the session service belongs to a column, or is known to be no way in.
+//! Checks the columns against the source code. Every listener, route access type, and module that
+//! uses the session service must belong to a column or be listed as not being an entry point.
 
 use super::ways::Way;
 use std::collections::BTreeSet;

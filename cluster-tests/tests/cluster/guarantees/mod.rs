@@ -1,11 +1,12 @@
-//! The table: every way in keeps every guarantee, and every rule that crosses features.
+//! The guarantee matrix: every entry point must uphold every guarantee and every cross-feature
+//! rule.
 //!
-//! A row is one test with one cluster. A column is a [`Way`]. A cell runs, or says why it does not
-//! apply. README.md has the table.
+//! Each row is one test with one cluster, and each column is a [`Way`]. A cell either runs or
+//! explains why it does not apply. See README.md for the table.
 //!
-//! - A new row is a line below. A new way does not compile until each row has its cell.
+//! - To add a row, add a line below. A new column compiles only when every row has a cell for it.
 //! - A row fails if it checks nothing in a cell that should run ([`cells`]).
-//! - A listener, a kind of route or a caller of the session service without a column fails [`columns`].
+//! - [`columns`] fails if a listener, route type, or caller of the session service has no column.
 
 mod access;
 mod applications;
@@ -168,7 +169,7 @@ fn documents_have_the_table() {
     assert!(
         columns::read("cluster-tests/tests/cluster/guarantees/README.md")
             .contains(&format!("\n\n{table}\n")),
-        "README.md of this story has another table; copy the printed one there"
+        "the table in README.md is outdated; replace it with the printed one"
     );
     let page = columns::read("docs/concepts/guarantees.md");
     let (page, _exceptions) = page.split_once("\n## Exceptions").expect("the heading");

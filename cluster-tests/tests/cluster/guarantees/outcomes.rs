@@ -1,4 +1,4 @@
-//! The row G7: what a caller is told about a write is true.
+//! Row G7: the reported outcome of a write is accurate.
 
 use super::cells::{Cases, Cells};
 use super::request::Connection;
@@ -99,8 +99,8 @@ enum Write {
     Save,
 }
 
-/// Both followers stop. The leader gets writes while it still believes in its majority, and later when
-/// it is stale. Then the followers go on, and commit what is in the leader's log.
+/// Pauses both followers. The leader receives writes while it still believes it has a quorum, and
+/// again once it is stale. The followers then resume and commit the leader's log.
 fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
     let mut cases = Cases::new();
     for (write, when_stale) in [
@@ -448,8 +448,8 @@ fn one_watching_transaction_runs(stage: &Stage) {
     race(stage, ready, |_| vec!["EXEC"]);
 }
 
-/// The commands of one key run one after the other. On slow links, the last one has waited for longer
-/// than a save may, although the node is healthy.
+/// Commands for the same key run sequentially. On slow links, the last one waits longer than the
+/// deadline for a save, even though the node is healthy.
 fn long_pipeline_is_not_refused(stage: &Stage) {
     const SAVES: u64 = 100;
     (1..=3).for_each(|node| stage.cluster.set_links_of(node, LinkState::Delay(12)));

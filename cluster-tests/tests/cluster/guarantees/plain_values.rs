@@ -1,4 +1,4 @@
-//! Plain values are no sessions, so they have no column. These stories show what the rows mean for them.
+//! Non-session keys have no column. These tests show how the rows apply to them.
 
 use super::procedures::{SECOND_SECRET, THIRD_SECRET, replace_secret, restart_with, restore};
 use super::stage::Stage;

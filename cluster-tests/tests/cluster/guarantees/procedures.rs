@@ -1,5 +1,5 @@
-//! The rows of what operators do to a whole cluster: change of the secret, theft, backup and restore,
-//! upgrade.
+//! The rows for cluster-wide procedures: secret rotation, compromise recovery, backup and restore,
+//! and upgrades.
 
 use super::cells::{Cases, Cells};
 use super::provider::{add_provider, settings_of};
@@ -132,7 +132,8 @@ pub(super) fn theft(cells: &Cells) {
     cells.check(&cases, |way, login| stage.via(way, 1).refuses(login));
 }
 
-/// Answers a theft. The old root key and its console end; the operator goes on with new ones.
+/// Replaces a compromised secret. This revokes the old root key and its console session, so the
+/// operator continues with new ones.
 pub(super) fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&str]) {
     restart_with(&stage.cluster, &secrets);
     let new_root_key = stage.cluster.spare_file(&format!("{}.key", flags.len()));

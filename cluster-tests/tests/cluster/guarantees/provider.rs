@@ -1,4 +1,4 @@
-//! The login provider of all rows, and what only the column provider checks.
+//! The identity provider shared by all rows, and the checks specific to the `provider` column.
 
 use super::request::Request;
 use super::stage::{Stage, admin, new_user};

@@ -82,7 +82,7 @@ impl Stage {
     }
 }
 
-/// A user id that is no part of another one.
+/// Returns a user ID that is not a substring of any other.
 pub(super) fn new_user() -> String {
     static LAST: AtomicU64 = AtomicU64::new(0);
     format!("user-{:05}", LAST.fetch_add(1, Ordering::Relaxed))

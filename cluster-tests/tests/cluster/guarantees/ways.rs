@@ -1,4 +1,4 @@
-//! The columns: how each way in starts, checks, saves and ends a session.
+//! The columns: how each entry point creates, checks, saves, and revokes a session.
 
 use super::provider::PROVIDER;
 use super::request::Request;
@@ -118,14 +118,14 @@ impl Login {
     }
 }
 
-/// The answer to a call, in the same words for all ways.
+/// The result of a call, normalized across entry points.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The session was accepted, or the write is done.
     Yes,
     /// The call was refused, or found no active session.
     No(String),
-    /// Nothing was done, and the caller should retry.
+    /// The call was not applied, and the caller should retry.
     NotNow(String),
     /// The write may have been done.
     Unknown(String),
@@ -144,7 +144,7 @@ impl Answer {
         }
     }
 
-    /// Repeats a call until its answer is final.
+    /// Retries a call until its result is final.
     #[track_caller]
     pub(super) fn settled(mut call: impl FnMut() -> Self) -> Self {
         wait_until("a final answer", || match call() {
@@ -445,7 +445,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// The same until the answer is final.
+    /// Retries the save until its result is final.
     #[track_caller]
     pub(super) fn save(self, login: &Login, value: &Value) -> Option<Answer> {
         match self.try_save(login, value)? {

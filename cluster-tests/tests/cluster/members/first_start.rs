@@ -1,11 +1,11 @@
-//! G1: nodes find each other at their first start, in any order and however late. A wrong list of
-//! peers prevents a cluster, and the nodes say why.
+//! G1: nodes discover each other on first start, regardless of order or delay. Mismatched peer
+//! lists prevent a cluster from forming, and the nodes report why.
 //!
-//! 1. Node 3 starts with a list that lacks node 2. Then node 2 starts, then node 1. No cluster
-//!    forms, and the nodes name the peer whose list differs.
-//! 2. Node 3 is restarted with the right list. One cluster of all three forms.
-//! 3. In another cluster the nodes start in the order 2, 3, 1, each when the one before is waiting.
-//!    The cluster forms when the last has started, not before.
+//! 1. Node 3 starts with a list that omits node 2, followed by nodes 2 and 1. No cluster forms, and
+//!    the nodes identify the peer whose list differs.
+//! 2. Node 3 restarts with the correct list, and all three form a cluster.
+//! 3. In another cluster, the nodes start in the order 2, 3, 1, each once the previous node is
+//!    waiting. The cluster forms only after the last node starts.
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

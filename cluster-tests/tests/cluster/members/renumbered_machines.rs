@@ -1,13 +1,14 @@
-//! G1: a wrong address keeps no node out, and a cluster survives new addresses of all its machines.
+//! G1: an incorrect address does not lock a node out, and a cluster survives all of its machines
+//! changing addresses.
 //!
-//! 1. Three machines form a cluster, and a session starts.
-//! 2. The node of machine 1 starts with a mistyped address. The cluster keeps the old one, so the
-//!    node serves. It names the mistake in one line of its log.
-//! 3. It starts without an address. The cluster still keeps the old one, and `config check` refuses
-//!    these settings.
-//! 4. All three machines are stopped, and get new addresses. Each node starts with its own new
-//!    address and the new address of one other machine. The session is still active, and the
-//!    members have the new addresses.
+//! 1. Three machines form a cluster, and a session is created.
+//! 2. The node on machine 1 starts with a mistyped address. The cluster keeps the old address, so
+//!    the node continues to serve and logs the mistake in one line.
+//! 3. The node starts without an address. The cluster still keeps the old one, and `config check`
+//!    rejects the settings.
+//! 4. All three machines stop and get new addresses. Each node starts with its own new address and
+//!    that of one other machine. The session is still active, and the members have the new
+//!    addresses.
 
 use cluster_tests::binary;
 use cluster_tests::facts::wait_until;

@@ -1,14 +1,14 @@
-//! G1, G2, G3: three machines form a cluster with nothing but a list of peers and a cluster secret.
+//! G1, G2, G3: three machines form a cluster from only a peer list and a cluster secret.
 //!
-//! 1. Each of the three machines has one cable. Every node listens for applications on the loopback
-//!    interface of its machine. Soon all three vote.
-//! 2. A session that was started on one machine is active on another. After it is revoked on the
-//!    third, the first refuses it.
-//! 3. The test searches all bytes that went through one cable. They contain neither the user, nor
-//!    the token, the root key or the cluster secret.
-//! 4. A client that does not speak TLS is refused, and the log says so.
-//! 5. A cable is pulled. That node becomes stale, and the others go on. The cable is put back, and
-//!    the node is fresh again.
+//! 1. Each machine has one network link, and each node listens for applications on its loopback
+//!    interface. All three soon become voters.
+//! 2. A session created on one machine is active on another. After it is revoked on the third, the
+//!    first rejects it.
+//! 3. The traffic captured on one link does not contain the user, token, root key, or cluster
+//!    secret.
+//! 4. A client that does not use TLS is rejected, and the rejection is logged.
+//! 5. A link is disconnected. Its node becomes stale while the others keep serving, and becomes
+//!    fresh again when the link is restored.
 
 use cluster_tests::binary;
 use cluster_tests::facts::wait_until;

@@ -1,13 +1,13 @@
-//! G1, G2: a cluster of five machines survives faults of the network.
+//! G1, G2: a five-machine cluster survives network faults.
 //!
-//! 1. Machines 2, 3 and 4 join machine 1 at the same time. Then machine 1, the leader, is killed.
-//!    At the same moment machine 5 joins, and the next leader admits it.
-//! 2. Machine 1 comes back. Two of the five are killed. The other three go on, and the two come
-//!    back.
-//! 3. A follower cannot send to the leader, but still hears it. It becomes stale and says so. When
-//!    it can send again, it is fresh.
-//! 4. A machine gets another address. Its node tells the others at its next start, and they reach
-//!    it there.
+//! 1. Machines 2, 3, and 4 join machine 1 concurrently. Machine 1, the leader, is then killed just
+//!    as machine 5 joins, and the next leader admits machine 5.
+//! 2. Machine 1 returns. Two of the five are killed, the other three keep serving, and the two
+//!    return.
+//! 3. A follower can receive from the leader but cannot send to it. It reports that it is stale,
+//!    and becomes fresh once it can send again.
+//! 4. A machine changes its address. Its node notifies the others on its next start, and they reach
+//!    it at the new address.
 
 use cluster_tests::binary;
 use cluster_tests::facts::wait_until;

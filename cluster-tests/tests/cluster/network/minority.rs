@@ -1,12 +1,11 @@
-//! G3: a node without a majority becomes stale, says so, and recovers.
+//! G3: a node without a quorum reports that it is stale and later recovers.
 //!
-//! 1. A follower is cut off. It answers `node_stale`, its `/readyz` is 503, and its feed goes on
-//!    sending heartbeats, with `fresh:false`. Its console refuses those who have signed in: it
-//!    would not know that their session was revoked.
-//! 2. The majority revokes a session. The node that is cut off never accepts it later than
-//!    `max_staleness` afterwards.
-//! 3. The links heal. The node is fresh again and sends the revocation to its subscriber.
-//! 4. The same happens to the leader. The others elect a new one and go on.
+//! 1. A follower is partitioned. It returns `node_stale`, `/readyz` returns 503, and its feed keeps
+//!    sending heartbeats with `fresh:false`. Its console rejects signed-in users because it cannot
+//!    know whether their sessions were revoked.
+//! 2. The majority revokes a session. The partitioned node never accepts it after `max_staleness`.
+//! 3. The partition heals. The node becomes fresh and sends the revocation to its subscriber.
+//! 4. The same is repeated with the leader. The other nodes elect a new leader and keep serving.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, WriteOutcome};
 use cluster_tests::cluster::TestCluster;

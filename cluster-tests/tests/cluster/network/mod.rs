@@ -1,4 +1,4 @@
-//! Nodes are paused, cut off or far apart.
+//! Tests with paused, partitioned, or distant nodes.
 
 mod five_machines;
 mod minority;

@@ -1,10 +1,10 @@
-//! G3, G8: a process that gets no processor for a while costs no stream. The lease alone decides.
+//! G3, G8: pausing a process does not close its streams. Only the lease determines freshness.
 //!
-//! - A sidecar is paused (SIGSTOP) for longer than a lease, and a session is revoked meanwhile. After
-//!   SIGCONT it does not accept that session, and becomes fresh on the same stream.
-//! - The only node is paused until the sidecar is stale. After SIGCONT the sidecar becomes fresh on
-//!   the same stream.
-//! - One of three nodes is paused. The other nodes are fresh, so the sidecar changes to one of them.
+//! - A sidecar is paused (SIGSTOP) for longer than a lease while a session is revoked. After
+//!   SIGCONT, it rejects that session and becomes fresh on the same stream.
+//! - The only node is paused until the sidecar is stale. After SIGCONT, the sidecar becomes fresh
+//!   on the same stream.
+//! - One of three nodes is paused, and the sidecar fails over to one of the fresh nodes.
 
 use crate::verifiers::sidecar::{followed, sidecar, verify};
 use cluster_tests::client::StartedSession;

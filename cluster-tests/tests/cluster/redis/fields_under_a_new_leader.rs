@@ -1,9 +1,10 @@
-//! New fields apply to the sessions that are stored already, also if the leader dies meanwhile.
+//! New session field settings apply to existing sessions, even if the leader crashes while
+//! reindexing.
 //!
-//! 1. An application has sessions in which Curfew sees no user.
-//! 2. The operator names the field. While the leader reads the sessions again, the user of the last one is
-//!    revoked, and the leader is killed.
-//! 3. That user is logged out with the next page. The new leader finds all other users.
+//! 1. An application has sessions in which Curfew cannot find a user.
+//! 2. The operator configures the field. While the leader reindexes the sessions, the last
+//!    session's user is revoked and the leader is killed.
+//! 3. That user is logged out on the next page load. The new leader finds all the other users.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,11 +1,11 @@
-//! G5: a request that was under way does not bring a revoked session back.
+//! G5: an in-flight request cannot revive a revoked session.
 //!
-//! 1. Users log in to an application that keeps its sessions in the cluster. A page reads the
-//!    session at one node.
-//! 2. The page is saved at a second node while the user's sessions are revoked at a third. When both
-//!    are done, no node has the login, whichever came first.
-//! 3. The same browser logs in again at once. An application like Express uses a new key, one like
-//!    PHP the old one. Every node has the new login.
+//! 1. Users log in to an application that stores sessions in the cluster. A request reads the
+//!    session from one node.
+//! 2. The request saves the session to a second node while the user's sessions are revoked on a
+//!    third. Regardless of order, no node has the login afterward.
+//! 3. The same browser immediately logs in again, with a new key (like Express) or the old key
+//!    (like PHP). Every node has the new login.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};

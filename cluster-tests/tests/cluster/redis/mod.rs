@@ -1,4 +1,4 @@
-//! Applications store their sessions by the Redis protocol.
+//! Applications store their sessions over the Redis protocol.
 
 mod fields_under_a_new_leader;
 mod late_writes;

@@ -1,10 +1,12 @@
-//! Each node is a Sentinel that names itself, and sends clients away when it cannot serve them.
+//! Each node acts as a Sentinel that reports itself as the master, and redirects clients when it
+//! cannot serve them.
 //!
-//! 1. Each Sentinel names its own node, and knows the other two.
-//! 2. A follower hangs. Another Sentinel publishes that, and names itself.
-//! 3. The follower is cut off. It closes its connections, and says no to `PING`, `ROLE`, `INFO` and
-//!    `CLUSTER SLOTS`. Its Sentinel names no master.
-//! 4. The follower stops. Its Sentinel names another node first, and the open connection still works.
+//! 1. Each Sentinel reports its own node and knows the other two.
+//! 2. A follower hangs. Another Sentinel publishes the failure and reports itself as the master.
+//! 3. The follower is partitioned. It closes its connections and reports itself unavailable in
+//!    `PING`, `ROLE`, `INFO`, and `CLUSTER SLOTS`. Its Sentinel reports no master.
+//! 4. The follower shuts down. Its Sentinel first reports another node, and the open connection
+//!    still works.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
@@ -13,7 +15,7 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 const ADDRESS: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
 const QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];
 
-/// The answer with a space between its parts.
+/// Formats a response with spaces between its elements.
 fn text(answer: RedisAnswer) -> String {
     match answer {
         RedisAnswer::Word(text) | RedisAnswer::Error(text) => text,
@@ -43,7 +45,7 @@ impl Stage {
         self.0.redis(id).to_string().replace(':', " ")
     }
 
-    /// Waits until a new connection gets an answer that contains the text.
+    /// Waits until a new connection gets a response that contains the expected string.
     fn answers(
         &self,
         connect: impl Fn() -> std::io::Result<RedisClient>,

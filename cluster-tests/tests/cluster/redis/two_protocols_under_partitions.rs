@@ -1,14 +1,14 @@
-//! G1, G2, G3, G5, G7, G10: `redis` and HTTP work on the same sessions while the network breaks at
-//! random.
+//! G1, G2, G3, G5, G7, G10: `redis` and HTTP clients share sessions during random network faults.
 //!
-//! 1. Clients start, save, read and end sessions at all nodes. They choose the protocol anew for each
+//! 1. Clients create, save, read, and revoke sessions on all nodes, choosing a protocol per
 //!    request.
-//! 2. Meanwhile one fault follows another: a node is cut off, paused or killed, its bytes are held back
-//!    or lost in one direction, two nodes lose each other, or all do. Every second fault hits the leader.
-//! 3. At the end the whole history is checked, with the values that the clients have read.
+//! 2. Faults are injected one at a time: a node is partitioned, paused, or killed; its traffic is
+//!    held or dropped in one direction; or two or all nodes are disconnected from each other. Every
+//!    second fault targets the leader.
+//! 3. The full history is checked, including the values that the clients read.
 //!
-//! `CURFEW_TEST_FAULT_SECONDS` sets how long the faults go on, at least. `CURFEW_TEST_SEED` repeats the
-//! schedule of the faults, but not the interleaving of the threads.
+//! `CURFEW_TEST_FAULT_SECONDS` sets the minimum duration of the faults. `CURFEW_TEST_SEED`
+//! reproduces the fault schedule, but not the thread interleaving.
 
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,16 +1,16 @@
-//! G4: a confirmation names every verifier that may accept while it is stale, even if the node that
-//! the verifier followed cannot be asked or has restarted.
+//! G4: a confirmation lists every verifier that may accept sessions while stale, even if the node
+//! it followed is unreachable or has restarted.
 //!
-//! 1. No verifier has declared yet that it accepts while stale. With a node down, a confirmation
-//!    names no verifier as unbounded.
-//! 2. A verifier declares that and follows a follower, which forwards the declaration to the
-//!    leader. The verifier hears that its node is fresh. The node is killed. A confirmation through
-//!    another node names the verifier's API key and the node.
-//! 3. The node restarts. Soon it knows its leases again, and confirmations are early. The verifier
-//!    may still accept, so it is still named.
-//! 4. The node runs alone, without a leader. It also serves a verifier that accepts for a longer
-//!    time than the cluster has recorded. The longer time is recorded before this verifier hears
-//!    that the node is fresh. The node is killed, and a confirmation names the longer time.
+//! 1. No verifier has declared that it accepts while stale. With a node down, a confirmation lists
+//!    no verifier as unbounded.
+//! 2. A verifier makes that declaration to a follower, which forwards it to the leader. The
+//!    verifier learns that its node is fresh, and the node is killed. A confirmation through
+//!    another node lists the verifier's API key and the killed node.
+//! 3. The node restarts and soon knows its leases again, so confirmations return early. The
+//!    verifier is still listed because it may still accept sessions.
+//! 4. The node runs alone without a leader. It also serves a verifier that accepts for longer than
+//!    the cluster has recorded. The longer duration is recorded before that verifier learns that
+//!    the node is fresh. The node is killed, and a confirmation reports the longer duration.
 
 use cluster_tests::client::{AckedRevocation, RecordingClient};
 use cluster_tests::cluster::TestCluster;

@@ -1,16 +1,16 @@
-//! G4: once a revocation is confirmed everywhere, it holds everywhere. The response names the nodes
-//! whose leases had to expire first.
+//! G4: a revocation that is confirmed everywhere is enforced everywhere. The response lists the
+//! nodes whose leases had to expire first.
 //!
-//! 1. Verifiers on three nodes acknowledge. The response is early, counts all of them, and comes
-//!    after each of them got the revocation. No node accepts the session any more.
-//! 2. A verifier loses its stream and resumes on another node from its old position. It also counts
-//!    at the old node until its lease there expires.
-//! 3. A node is paused. The response comes when the node's lease has expired. It names the node
-//!    and counts the verifiers that followed it.
-//! 4. The node that is asked lags behind, because it hears nothing from the leader. It still hears
-//!    the other nodes, and the response names it.
-//! 5. A node has just restarted, or was just removed. No response comes before every lease that the
-//!    node may have granted has expired.
+//! 1. Verifiers on three nodes acknowledge. The response returns early, counts them all, and
+//!    arrives after each has received the revocation. No node accepts the session afterward.
+//! 2. A verifier loses its stream and resumes on another node from its last position. The old node
+//!    also counts it until its lease there expires.
+//! 3. A node is paused. The response arrives when that node's lease expires, lists the node, and
+//!    counts the verifiers that followed it.
+//! 4. The node handling the request lags because it receives nothing from the leader, although it
+//!    still receives from the other nodes. The response lists it.
+//! 5. A node has just restarted or been removed. The response waits until every lease that the node
+//!    may have granted has expired.
 
 use cluster_tests::acking::AckingSubscriber;
 use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient};

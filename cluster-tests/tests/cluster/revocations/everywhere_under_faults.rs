@@ -1,14 +1,14 @@
-//! G3, G4: revocations with `confirm=everywhere` hold while random faults happen.
+//! G3, G4: revocations with `confirm=everywhere` are enforced during random faults.
 //!
-//! For some seconds the test makes and heals one fault after the other, each at a random target and
-//! for a random time. It kills, pauses or cuts off a node, and holds, cuts, buffers or slows the
-//! connections of a verifier. Meanwhile clients start sessions and revoke them everywhere, through
-//! any node. Half of the sessions are stored through `redis`. Every node, by both protocols, and every
-//! verifier is asked all the time about active and recently ended sessions.
-//! At the end the whole history is checked, by the starts of the requests.
+//! For several seconds, the test injects and heals faults one at a time, each with a random target
+//! and duration. It kills, pauses, or partitions a node, or it holds, drops, buffers, or slows a
+//! verifier's connections. Meanwhile, clients create sessions and revoke them everywhere through
+//! any node. Half of the sessions are stored through `redis`. Every node (over both protocols) and
+//! every verifier is queried continuously about active and recently ended sessions. Finally, the
+//! full history is checked using request start times.
 //!
-//! `CURFEW_TEST_FAULT_SECONDS` sets the minimum duration. `CURFEW_TEST_SEED` repeats the
-//! schedule of the faults, but not the interleaving of the threads.
+//! `CURFEW_TEST_FAULT_SECONDS` sets the minimum duration. `CURFEW_TEST_SEED` reproduces the fault
+//! schedule, but not the thread interleaving.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::StartedSession;
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 const SECONDS: u64 = 20;
 const NODE_PACE: Duration = Duration::from_millis(40);
-/// How many clients revoke at the same time. Each waits for its response before it goes on.
+/// The number of concurrent revoking clients. Each waits for a response before continuing.
 const REVOKERS: u64 = 3;
 /// How many sessions of each client stay in `wanted` after they were ended: the newest, since older
 /// ones find few faults.

@@ -1,4 +1,4 @@
-//! A revocation holds on all nodes, and its confirmation is true.
+//! Revocations take effect on all nodes, and their confirmations are accurate.
 
 mod accepting_while_stale;
 mod confirmed_everywhere;

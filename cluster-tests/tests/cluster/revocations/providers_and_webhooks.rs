@@ -1,21 +1,22 @@
-//! Logouts at a provider end sessions, and webhooks report each revocation, while leaders die.
+//! Provider logouts revoke sessions, and webhooks report every revocation, while leaders crash.
 //!
-//! 1. Three nodes have a provider, a live receiver and a dead one.
-//! 2. Sessions end by HTTP, by `DEL`, with their user, by a logout token and by a signal. The leader
-//!    is killed twice.
-//! 3. After the second kill, a follower gets a logout from a provider that does not wait for the
-//!    response. The session ends.
-//! 4. The live receiver has each revocation, signed, and the first copies in order. The dead one gets
-//!    the same after its repair.
-//! 5. A node gets 300 tokens with invented key ids, and 300 replays. It fetches the keys at most
-//!    every 10 s, and the log hardly grows.
-//! 6. A 410 pauses one webhook, and the other goes on.
-//! 7. After a rewrap, both webhooks work with the new cluster secret alone.
+//! 1. Three nodes are configured with a provider, a working receiver, and a failing receiver.
+//! 2. Sessions are revoked over HTTP, by `DEL`, by user, by a logout token, and by a signal. The
+//!    leader is killed twice.
+//! 3. After the second kill, a follower receives a logout from a provider that does not wait for
+//!    the response. The session is still revoked.
+//! 4. The working receiver gets every revocation, signed, with first deliveries in order. The
+//!    failing receiver gets the same after it recovers.
+//! 5. A node receives 300 tokens with unknown key IDs and 300 replays. It fetches the keys at most
+//!    every 10 s, and the log barely grows.
+//! 6. A 410 response pauses one webhook while the other continues.
+//! 7. After a rewrap, both webhooks work with only the new cluster secret.
 //!
-//! In a second story, a link outlasts `RENAME`, an ID token is no error of the provider, and a node
-//! without a majority tells the provider so. In the others, a node cannot fetch keys: a logout waits
-//! for them, forged tokens block no other provider, and the error ends with the next good fetch. In the last, a
-//! receiver learns that a restore may have lost messages. `findings.rs` has what an operator sees.
+//! A second test checks that a link survives `RENAME`, that an ID token is not treated as a
+//! provider error, and that a node without a quorum reports this to the provider. In other tests, a
+//! node cannot fetch keys: a logout waits for them, forged tokens do not block other providers, and
+//! the error clears on the next successful fetch. In the last test, a receiver is notified that a
+//! restore may have lost messages. `findings.rs` covers what an operator sees.
 
 mod findings;
 
@@ -36,7 +37,7 @@ use test_support::DEADLINE;
 
 /// The name of the application and of its provider, the client id, and the audience of the signals.
 const SHOP: &str = "shop";
-/// The name of the stories that put no load on their nodes.
+/// The name shared by the tests that put no load on their nodes.
 const WAITING: &str = "waiting_provider";
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const BAD_TOKENS: u32 = 300;

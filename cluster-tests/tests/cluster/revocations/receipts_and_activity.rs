@@ -1,22 +1,23 @@
-//! Every node tells an operator the same.
+//! Every node reports the same receipts and activity to an operator.
 //!
-//! 1. Users log in through all three nodes. An operator logs one out through a follower. The
-//!    receipt opens on every node, with the times of all three.
+//! 1. Users log in through all three nodes, and an operator logs one out through a follower. The
+//!    receipt is available on every node and includes timings from all three.
 //! 2. Every node shows the same logins and logouts.
-//! 3. The leader is killed. The new leader and its follower both show when it was last heard.
-//! 4. Another revocation waits for the lease of the dead node. Its receipt shows when the others
-//!    refused.
-//! 5. The dead node returns by a snapshot. Then all nodes restart. Both receipts open everywhere, and
-//!    no old login counts as a new one.
+//! 3. The leader is killed. The new leader and its follower both show when it was last seen.
+//! 4. Another revocation waits for the dead node's lease. Its receipt shows when the other nodes
+//!    started rejecting the session.
+//! 5. The dead node catches up from a snapshot, and then all nodes restart. Both receipts are
+//!    available everywhere, and no old login is counted as new.
 //!
-//! A second story: while a member has an earlier release, revocations are confirmed without a receipt.
+//! A second test checks that revocations are confirmed without a receipt while any member runs an
+//! earlier release.
 
 use crate::{SHORT_LOG, snapshot_and_purge};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for, wait_until};
 use serde_json::{Value, json};
 
-/// Asks on `admin` until the node answers with 200.
+/// Retries a request on `admin` until the node returns 200.
 fn ask(cluster: &TestCluster, node: u64, method: &str, path: &str, body: Option<&Value>) -> Value {
     let client = cluster.client("test");
     // A write has one key for all tries.
@@ -78,7 +79,7 @@ fn busy_points(activity: &Value) -> Vec<Value> {
         .collect()
 }
 
-/// Cluster time as RFC 3339. These texts sort as their moments do.
+/// Returns the cluster time in RFC 3339 format, so the strings sort chronologically.
 fn now(cluster: &TestCluster, node: u64) -> String {
     activity(cluster, node)["now"]
         .as_str()

@@ -1,10 +1,10 @@
-//! G3: a session in which a staff member acts as a user ends with the staff member's own session.
+//! G3: an impersonation session ends when the staff member's own session does.
 //!
-//! 1. A staff member logs in at one node, and starts a session as ada through another one. A
-//!    service beside each node accepts its JWT, and sees in `act` who acts.
-//! 2. All sessions of the staff member are revoked through the third node. That names neither ada
-//!    nor the acting session. Every service refuses the JWT within `max_staleness`, and so does
-//!    every node. Ada's own session goes on.
+//! 1. A staff member logs in on one node and impersonates Ada through another. A service at each
+//!    node accepts the JWT and finds the staff member in `act`.
+//! 2. All of the staff member's sessions are revoked through the third node, without specifying Ada
+//!    or the impersonation session. Every service and node rejects the JWT within `max_staleness`.
+//!    Ada's own session stays active.
 
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;

@@ -1,14 +1,14 @@
-//! G10: a node that is a few milliseconds behind never gives a final refusal for what another node
-//! has already made possible.
+//! G10: a node that lags by a few milliseconds never definitively rejects a request that depends on
+//! a change another node has acknowledged.
 //!
-//! In every round the leader acknowledges a change, and a follower is asked at once, without a
-//! pause and without a position:
+//! In each round, the leader acknowledges a change and a follower is queried immediately, without a
+//! position:
 //!
-//! 1. The policy changes. The follower shows the change, gives a new session the new lifetimes, and
-//!    accepts a lifetime that only the new cap allows.
-//! 2. A session gains a factor. The follower accepts it for the higher `acr` that the factor gives.
-//! 3. A session changes. The follower accepts another change whose `If-Match` names the new
-//!    version, and keeps the first change.
+//! 1. The policy changes. The follower returns the change, applies the new lifetimes to a new
+//!    session, and accepts a lifetime that only the new cap allows.
+//! 2. A session gains a factor. The follower accepts the session for the resulting higher `acr`.
+//! 3. A session changes. The follower accepts another change whose `If-Match` specifies the new
+//!    version, and preserves the first change.
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -151,8 +151,8 @@ impl LateFollower {
     }
 }
 
-/// Repeats a request until the response is not 503. A 503 means that nothing was done, for example
-/// during an election.
+/// Retries a request while it returns 503, which means that it was not applied (for example, during
+/// an election).
 #[track_caller]
 fn good(ask: impl Fn() -> Result<HttpAnswer, NoAnswer>) -> Value {
     wait_until("an answer other than 503", || {

@@ -1,13 +1,13 @@
-//! G7: a start with an `Idempotency-Key` is done once, whichever nodes the client asks and
-//! whichever leaders die meanwhile.
+//! G7: a session request with an `Idempotency-Key` is applied exactly once, regardless of which
+//! nodes receive it or which leaders crash.
 //!
-//! 1. Clients start sessions on all three nodes, each for its own user and with its own key. A
-//!    start that is not acknowledged is sent again with the same key, to the next node.
-//! 2. Meanwhile the leader is killed twice, and restarted.
-//! 3. Snapshots are not part of the replicated state. A repeated request for one does not take
-//!    another, also at another node.
-//! 4. Every user has one session. Each start is sent again, to all nodes at once. Every response
-//!    has the same session and the same token.
+//! 1. Clients create sessions on all three nodes, each with a distinct user and key. An
+//!    unacknowledged request is retried on the next node with the same key.
+//! 2. Meanwhile, the leader is killed and restarted twice.
+//! 3. Although snapshots are not replicated state, retrying a snapshot request does not take a
+//!    second snapshot, even on another node.
+//! 4. Every user has one session. Each request is resent to all nodes concurrently, and every
+//!    response contains the same session and token.
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::TestCluster;

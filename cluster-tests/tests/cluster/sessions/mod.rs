@@ -1,4 +1,4 @@
-//! Sessions start and live on all nodes alike.
+//! The session lifecycle is consistent across nodes.
 
 mod acting;
 mod behind_by_a_moment;

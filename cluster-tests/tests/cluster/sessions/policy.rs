@@ -1,15 +1,16 @@
-//! The policy is replicated state. A change through one node holds on all nodes, after a restart,
-//! and on a node that joins by snapshot.
+//! The policy is replicated state. A change made through one node applies to all nodes, survives
+//! restarts, and reaches nodes that join from a snapshot.
 //!
-//! 1. The policy is changed through a follower. Every node shows the same version, and the
-//!    heartbeats of every node's feed carry the new `max_staleness`.
-//! 2. Changes race on three nodes. Each is applied on top of the others. A change that names an
-//!    outdated version is refused.
-//! 3. The life of JWTs is lowered. A revocation made right afterwards is still listed for as long
-//!    as the older JWTs live.
-//! 4. A lower `max_staleness` takes effect: a follower that is cut off stops accepting within it.
-//! 5. All nodes are killed and restarted, and a fourth joins by snapshot. All have the policy, and
-//!    the bounds of earlier policies that still apply (`lingering`).
+//! 1. The policy is changed through a follower. Every node returns the same version, and its feed
+//!    heartbeats carry the new `max_staleness`.
+//! 2. Concurrent changes on three nodes are applied on top of each other. A change that specifies
+//!    an outdated version is rejected.
+//! 3. The JWT lifetime is lowered. A revocation made right afterward stays listed until the older
+//!    JWTs expire.
+//! 4. A lower `max_staleness` takes effect: a partitioned follower stops accepting sessions within
+//!    it.
+//! 5. All nodes are killed and restarted, and a fourth joins from a snapshot. All have the policy
+//!    and the bounds from earlier policies that still apply (`lingering`).
 
 use cluster_tests::client::{ReadLevel, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -120,8 +121,8 @@ fn a_lower_bound_binds(cluster: &TestCluster) {
     cluster.all_fresh();
 }
 
-/// Each node changes a setting of its own several times, without naming a version. Then a change
-/// with an outdated version is refused, and one with the current version is done.
+/// Each node changes a different setting several times without specifying a version. Then a change
+/// with an outdated version is rejected, and one with the current version is applied.
 fn changes_race(client: &RecordingClient) {
     let settings = [
         "leeway_seconds",

@@ -1,14 +1,13 @@
-//! G5, G7: a start that is repeated after its session was revoked revives nothing, at whichever
-//! node and time.
+//! G5, G7: retrying the creation of a revoked session never revives it, on any node at any time.
 //!
-//! 1. A session is started at node 1, changed at node 2 and ended at node 3, each with its own
-//!    `Idempotency-Key`. Then each of these writes is repeated at every node.
-//! 2. The writes are repeated again after the leader was killed, after all nodes were killed, and
-//!    after the log was purged and a fourth node joined by snapshot. The responses are the recorded
-//!    ones, but the session is revoked, and there is no JWT.
-//! 3. The fourth node is promoted with a key. Every node answers the repeated promotion with the
-//!    result of the first.
-//! 4. Three nodes get the same new start at the same time, and begin one session.
+//! 1. A session is created on node 1, changed on node 2, and revoked on node 3, each with a
+//!    separate `Idempotency-Key`. Each write is then retried on every node.
+//! 2. The writes are retried after the leader is killed, after all nodes are killed, and after the
+//!    log is purged and a fourth node joins from a snapshot. The recorded responses are replayed,
+//!    but the session is revoked and no JWT is returned.
+//! 3. The fourth node is promoted with an idempotency key. Every node responds to a retry with the
+//!    original result.
+//! 4. Three nodes receive the same new request concurrently and create a single session.
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -31,8 +30,8 @@ impl IdempotentWrites {
         key: &str,
         body: Option<&Value>,
     ) -> HttpAnswer {
-        // A node that has just lost its leader answers 503 (nothing was done) or 504 (unknown). The
-        // key makes it safe to repeat the write.
+        // A node that just lost its leader returns 503 (not applied) or 504 (unknown). The
+        // idempotency key makes the retry safe.
         wait_until(&format!("node {node} answers {key}"), || {
             let answer = self
                 .client

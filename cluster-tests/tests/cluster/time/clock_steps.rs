@@ -1,12 +1,13 @@
-//! G5: no step of a wall clock revives a session, or ends one too early.
+//! G5: a wall clock step never revives a session or expires one early.
 //!
-//! 1. One session is revoked, one has expired after a short life, and one has weeks to live.
-//! 2. The leader's wall clock jumps an hour back, then ten years ahead. Then every clock jumps an
-//!    hour back. The first two sessions stay ended, and the third stays active.
-//! 3. The node with the wrong clock is restarted, and leadership moves. The sessions do not change.
-//!    Writes go on all the time.
+//! 1. One session is revoked, one has expired after a short lifetime, and one is valid for weeks.
+//! 2. The leader's wall clock jumps back an hour and then ahead ten years. Then every clock jumps
+//!    back an hour. The first two sessions stay ended, and the third stays active.
+//! 3. The node with the incorrect clock restarts, and leadership moves. The sessions are
+//!    unaffected, and writes continue throughout.
 //!
-//! Many small steps of the leader's clock end no session, and a step does not change a certificate.
+//! Many small steps of the leader's clock do not expire sessions, and a step does not change a
+//! certificate.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,4 +1,4 @@
-//! Wall clocks are wrong, or jump.
+//! Tests with incorrect or jumping wall clocks.
 
 mod clock_steps;
 mod recover_clock;

@@ -1,27 +1,27 @@
-//! G5: an operator can accept a clock that the cluster does not trust, and can set back a cluster
-//! time that is ahead. Neither revives a session.
+//! G5: an operator can accept a clock that the cluster does not trust, or reset a cluster time that
+//! is ahead. Neither action revives a session.
 //!
-//! - A cluster that was off for two months does not know the time at the start. It refuses every
-//!   session, and says what to do. An operator accepts the clock of any one node. Then every node
-//!   has the right time, and what should have expired is expired.
-//! - After the next two months, two of the three clocks are synchronised, so the cluster needs no
-//!   operator. Neither does a single node with a synchronised clock.
-//! - Two of three nodes return after an outage, and their clocks disagree. They serve no sessions
-//!   until the third one or an operator decides, and store only repairs. A node that has kept running knows
-//!   the time without the third.
-//! - A cluster was formed with clocks that are ten years ahead. Its repair is refused while the
-//!   clocks of the other nodes are wrong, and done with one command when they are right. Then every
-//!   session has ended and every earlier JWT is refused. New sessions have the right times, on
-//!   every node, also after restarts.
-//! - The same command is run while all nodes are down. The repair waits until the clocks of the
-//!   others are heard. A single node does it before it serves. A node that was running gives the repair
-//!   up after some seconds.
-//! - One wrong clock does not change cluster time. It does not matter whether the clock was wrong
-//!   at the first start of the cluster, or whether its node leads.
-//! - A single node does not follow a step of its clock until an operator accepts it, or until its
-//!   kernel has reported for a minute that the clock is synchronised.
-//! - Two nodes whose clocks are 11 s apart go on while the third is down.
-//! - A leader whose clock jumps by years hands over leadership.
+//! - A cluster that was down for two months does not know the time at startup. It rejects every
+//!   session and reports how to fix the problem. After an operator accepts any one node's clock,
+//!   every node has the correct time and overdue sessions are expired.
+//! - After another two months, two of the three clocks are synchronized, so no operator is needed.
+//!   The same is true for a single node with a synchronized clock.
+//! - Two of three nodes return from an outage with clocks that disagree. Until the third node or an
+//!   operator decides, they serve no sessions and store only repairs. A node that kept running
+//!   knows the time without the third.
+//! - A cluster was formed with clocks ten years ahead. The repair is refused while the other nodes'
+//!   clocks are wrong, and takes one command once they are correct. Afterward, every session has
+//!   ended and every earlier JWT is rejected. New sessions have correct timestamps on every node,
+//!   even after restarts.
+//! - The same command runs while all nodes are down. The repair waits for the other nodes' clock
+//!   readings. A single node applies it before serving. A node that was already running abandons
+//!   the repair after a few seconds.
+//! - One incorrect clock does not affect cluster time, even if it was wrong when the cluster first
+//!   started or belongs to the leader.
+//! - A single node ignores a clock step until an operator accepts it or the kernel has reported the
+//!   clock as synchronized for a minute.
+//! - Two nodes whose clocks are 11 s apart keep serving while the third is down.
+//! - A leader whose clock jumps by years transfers leadership.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
 use cluster_tests::cluster::TestCluster;

@@ -1,25 +1,23 @@
-//! G3: a verifier refuses a revoked session even after it has forgotten the revocation, whatever
-//! its wall clock shows. And it does forget revocations.
+//! G3: a verifier eventually discards revocations, but still rejects the revoked sessions
+//! afterward, regardless of its wall clock.
 //!
-//! 1. The policy lets JWTs live for ten seconds. One verifier has the right wall clock, one is ten
-//!    minutes slow, one is ten minutes fast.
-//! 2. Sessions start. The right and the slow verifier accept their JWTs, because they judge by the
-//!    time that the nodes tell. (The fast one calls them expired: it cannot know that the nodes are
-//!    not slow.) Half of the sessions are revoked, and all three verifiers remember the
+//! 1. The policy sets a ten-second JWT lifetime. One verifier's clock is correct, one is ten
+//!    minutes slow, and one is ten minutes fast.
+//! 2. Sessions are created. The correct and slow verifiers accept the JWTs because they use the
+//!    time reported by the nodes. (The fast one treats them as expired because it cannot rule out
+//!    that the nodes are slow.) Half of the sessions are revoked, and all three verifiers store the
 //!    revocations.
-//! 3. Each verifier is asked about every JWT again and again, until it has forgotten all
-//!    revocations. It never accepts a revoked session. It never accepts an expired JWT either, also
-//!    after it has forgotten the revocation.
-//! 4. With JWTs that live for an hour, all three verifiers accept good sessions and refuse revoked
-//!    ones.
+//! 3. Each verifier checks every JWT repeatedly until it has discarded all revocations. It never
+//!    accepts a revoked session or an expired JWT, even after discarding the revocation.
+//! 4. With one-hour JWTs, all three verifiers accept active sessions and reject revoked ones.
 //!
-//! G5: a new cluster does not take over the clock of its first leader.
+//! G5: a new cluster does not adopt its first leader's clock.
 //!
-//! 1. The clock of node 1, which forms the cluster, is an hour slow. Node 1 does not hear the
-//!    clocks of the others, so it writes no first command.
-//! 2. Node 1 hears them. It says that its clock is behind, and the others do not. A verifier with
-//!    the right clock accepts the JWTs of all nodes.
-//! 3. Another node leads. A session with a life of one minute is still active.
+//! 1. Node 1 forms the cluster with a clock that is an hour slow. It has no clock readings from the
+//!    other nodes, so it does not write the first command.
+//! 2. Node 1 receives their readings and is the only node to report that its clock is behind. A
+//!    verifier with a correct clock accepts JWTs from all nodes.
+//! 3. Another node becomes leader. A session with a one-minute lifetime is still active.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::{ReadLevel, StartedSession};

@@ -1,12 +1,11 @@
-//! `curfew bench revocation` measures a cluster of three nodes.
+//! `curfew bench revocation` measures a three-node cluster.
 //!
-//! 1. Twelve verifiers follow three nodes for two seconds, while sessions are revoked one after the
-//!    other.
-//! 2. Each verifier refuses each session. None goes on accepting, none is stale, no stream is lost,
-//!    and the exit code is 0.
-//! 3. The figures are written as JSON and as a picture, and agree with each other.
-//!    `scripts/bench` can read the JSON.
-//! 4. With more verifiers than a node allows, the command names the setting that limits them.
+//! 1. Twelve verifiers follow three nodes for two seconds while sessions are revoked sequentially.
+//! 2. Every verifier rejects every session. None keeps accepting or becomes stale, no stream is
+//!    lost, and the command exits with status 0.
+//! 3. The results are written as JSON and as a chart, which agree. `scripts/bench` can read the
+//!    JSON.
+//! 4. With more verifiers than a node allows, the command reports the setting that limits them.
 
 use cluster_bench::revocations::Delays;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,11 +1,11 @@
-//! `curfew cluster status` and `curfew doctor` find what is wrong with any member.
+//! `curfew cluster status` and `curfew doctor` diagnose problems on any member.
 //!
-//! 1. With the settings of three nodes, an application gets no warning, and the log does not grow.
-//!    With those of one node, it lacks a failover.
-//! 2. The backup of node 2 fails, and the clock of node 3 jumps. Node 1 reports both.
-//! 3. Two nodes die. The leader that is left names them, and no leader. It tells a stranger the
-//!    same, but without addresses.
-//! 4. In another cluster, the peer port of node 3 is closed for a while.
+//! 1. An application configured with three nodes gets no warnings, and the log does not grow. With
+//!    only one node, it is warned that it has no failover.
+//! 2. Node 2's backup fails, and node 3's clock jumps. Node 1 reports both.
+//! 3. Two nodes crash. The former leader lists them and reports that there is no leader. An
+//!    unauthenticated caller gets the same report without addresses.
+//! 4. In another cluster, node 3's peer port is temporarily closed.
 
 use cluster_tests::binary::{self, without_settings};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

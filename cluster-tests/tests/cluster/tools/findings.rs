@@ -1,5 +1,5 @@
-//! Each finding about the members begins and ends with its cause. `doctor.rs` has the other ones, and how
-//! the commands show them.
+//! Each membership finding appears and clears with its cause. `doctor.rs` covers the other findings
+//! and how the commands display them.
 
 use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};

@@ -1,7 +1,6 @@
-//! The environment cannot inject a fault into `curfew`.
+//! Environment variables cannot inject faults into `curfew`.
 //!
-//! The names of the variables that inject faults are in the program `faulty`, and none of them is
-//! in `curfew`.
+//! The names of the fault injection variables appear in the `faulty` binary but not in `curfew`.
 
 use cluster_tests::binary;
 use std::path::Path;

@@ -1,18 +1,16 @@
-//! G3: a verifier whose stream passes a buffering proxy becomes stale in time, accepts nothing that
-//! was revoked, and recovers.
+//! G3: a verifier behind a buffering proxy becomes stale in time, accepts no revoked sessions, and
+//! recovers.
 //!
-//! 1. A verifier follows the feed through proxies. Its other requests (acknowledgements, lists,
-//!    keys) always pass at once.
-//! 2. The proxies begin to buffer the streams, for ten seconds at a time. A session is revoked.
-//! 3. From `max_staleness` after that moment on, the verifier accepts nothing, neither the revoked
-//!    session nor a good one. It has not received what the nodes said since, and does not take late
-//!    data for new.
-//! 4. The proxies let the streams pass. The verifier becomes fresh, accepts the good session, and
-//!    refuses the revoked one.
-//! 5. The streams lag further and further behind, without a silence that would make the verifier
-//!    reconnect. A heartbeat that is older than the bound renews nothing. So a session that is
-//!    revoked now is not accepted beyond the bound either, although the verifier hears of it too
-//!    late.
+//! 1. A verifier follows the feed through proxies. Its other requests (acknowledgments, lists, and
+//!    keys) are never delayed.
+//! 2. The proxies start buffering the streams for ten seconds at a time, and a session is revoked.
+//! 3. After `max_staleness`, the verifier accepts neither the revoked session nor an active one. It
+//!    has received no newer messages and does not mistake delayed data for current data.
+//! 4. The proxies stop buffering. The verifier becomes fresh, accepts the active session, and
+//!    rejects the revoked one.
+//! 5. The streams lag increasingly, but are never silent long enough to trigger a reconnect.
+//!    Heartbeats older than the bound do not renew the lease, so a session revoked now is not
+//!    accepted beyond the bound, even though the revocation arrives late.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::StartedSession;

@@ -1,15 +1,14 @@
-//! The example services with a verifier accept active sessions, and refuse revoked ones within the
-//! bound.
+//! The example services accept active sessions and reject revoked ones within the staleness bound.
 //!
-//! 1. Three nodes run. The examples for actix-web, for axum and for a WebSocket follow all of them.
-//! 2. Each service accepts a JWT: in the header, in a cookie, or when a WebSocket opens, which then
-//!    echoes. Without a JWT a request is refused, except where the route makes it optional.
-//! 3. The session is revoked at one node. Later than the bound no service accepts it. The two HTTP
-//!    services answer `session_revoked`, and the WebSocket is closed with code 4401.
-//! 4. A node is killed, perhaps one that a service follows. Another session is accepted and refused
-//!    as before.
-//! 5. When all nodes are down, the services answer 503 `verifier_stale`, and never that the session
-//!    has ended.
+//! 1. The actix-web, axum, and WebSocket examples follow a three-node cluster.
+//! 2. Each service accepts a JWT in a header, in a cookie, or when opening a WebSocket, which then
+//!    echoes messages. Requests without a JWT are rejected unless the route makes it optional.
+//! 3. The session is revoked on one node, and no service accepts it after the bound. The two HTTP
+//!    services return `session_revoked`, and the WebSocket closes with code 4401.
+//! 4. A node is killed, possibly one that a service follows. Another session is accepted and then
+//!    rejected as before.
+//! 5. When all nodes are down, the services return 503 `verifier_stale` and never report the
+//!    session as ended.
 
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;

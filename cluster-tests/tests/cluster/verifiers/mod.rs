@@ -1,4 +1,4 @@
-//! Services verify JWTs beside real nodes.
+//! Services verify JWTs against real nodes.
 
 mod behind_a_buffer;
 mod examples;

@@ -1,15 +1,14 @@
-//! The sidecar `curfew verifier` runs beside a service, follows the feed, and judges JWTs over
+//! The `curfew verifier` sidecar runs alongside a service, follows the feed, and verifies JWTs over
 //! HTTP.
 //!
 //! 1. A sidecar follows three nodes and becomes ready.
-//! 2. It accepts a JWT in a JSON body, and for a proxy in a header or in a cookie. Its response
-//!    names the user. It ignores what the request's own headers say about the user.
-//! 3. The session is revoked. Later than the bound the sidecar never accepts it.
-//! 4. The node that the sidecar follows is killed. The sidecar goes on, and gets the next
-//!    revocation from another node.
-//! 5. All nodes are killed. After the bound the sidecar answers 503, and 403 to a proxy; it is
-//!    alive but not ready. The nodes restart: the sidecar is ready and accepts again.
-//! 6. SIGTERM ends it with exit code 0. Its log contains no token.
+//! 2. It accepts a JWT in a JSON body or, from a proxy, in a header or cookie. The response
+//!    identifies the user. User information in the request's own headers is ignored.
+//! 3. The session is revoked, and the sidecar never accepts it after the staleness bound.
+//! 4. The node it follows is killed. The sidecar receives the next revocation from another node.
+//! 5. All nodes are killed. After the bound, the sidecar returns 503 (403 to a proxy) and is live
+//!    but not ready. Once the nodes restart, it is ready and accepts sessions again.
+//! 6. On SIGTERM, it exits with status 0. Its log contains no tokens.
 
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;

@@ -1,15 +1,16 @@
-//! G3, G8: the verifier library in a service, beside three real nodes.
+//! G3, G8: a service uses the verifier library with three real nodes.
 //!
-//! 1. A verifier follows the feed, is fresh, and accepts the JWTs of every node. After a revocation
-//!    through one node it refuses the session, and a watch over the session ends.
-//! 2. All sessions of a user but one are revoked: the verifier accepts that one. Then everything
-//!    that was issued before a moment is revoked: the verifier accepts what was issued later.
-//! 3. The node that the verifier follows is killed, and later the leader. Each time the verifier
-//!    goes on at another node from its position, without a resync. It refuses a session that was
-//!    revoked meanwhile, and accepts an active one.
-//! 4. The signing key is rotated: the verifier accepts JWTs of the new key at once. The new key is
-//!    withdrawn: the verifier refuses its JWTs, and accepts those of the old key.
-//! 5. The verifier is dropped: it stops following, and the nodes have no subscriber left.
+//! 1. A verifier follows the feed, becomes fresh, and accepts JWTs from every node. After a
+//!    revocation through one node, it rejects the session, and a watch on that session completes.
+//! 2. All but one of a user's sessions are revoked, and the verifier accepts the remaining one.
+//!    Then everything issued before a cutoff is revoked, and the verifier accepts what was issued
+//!    later.
+//! 3. The node it follows is killed, and later the leader. Each time, the verifier resumes from its
+//!    position on another node without a resync. It rejects a session revoked in the meantime and
+//!    accepts an active one.
+//! 4. The signing key is rotated, and the verifier immediately accepts JWTs from the new key. After
+//!    the new key is withdrawn, it rejects those JWTs and accepts those from the old key.
+//! 5. Dropping the verifier closes its stream, leaving the nodes with no subscribers.
 
 use cluster_tests::client::{RecordingClient, StartedSession, index_of};
 use cluster_tests::clock::now_us;

@@ -504,7 +504,7 @@ fn client_ahead_of_the_node_keeps_its_position() {
     assert_eq!(
         node.revoked(),
         ahead,
-        "the story needs the client to know this one"
+        "the test needs the client to know this one"
     );
     let next = node.revoked();
     node.beat();

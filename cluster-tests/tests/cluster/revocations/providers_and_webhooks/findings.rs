@@ -1,4 +1,4 @@
-//! Each way in which a logout can get lost has a finding, and that ends with its cause.
+//! Every way of losing a logout raises a finding, which clears when the cause is resolved.
 
 use super::{Login, SHOP, Shop, WAITING, new_user, settled, text};
 use cluster_tests::facts::{self, wait_until};
