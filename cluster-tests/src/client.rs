@@ -469,7 +469,7 @@ impl RecordingClient {
         };
         self.revoke_by(
             node,
-            &json!({"session_id": session.session, "reason": "story"}),
+            &json!({"session_id": session.session, "reason": "test"}),
             operation,
         )
     }
@@ -481,7 +481,7 @@ impl RecordingClient {
         user: &str,
         except: Option<&StartedSession>,
     ) -> WriteOutcome<AckedRevocation> {
-        let mut body = json!({"user_id": user, "reason": "story"});
+        let mut body = json!({"user_id": user, "reason": "test"});
         if let Some(except) = except {
             body["except_session_id"] = json!(except.session);
         }
@@ -504,7 +504,7 @@ impl RecordingClient {
     ) -> WriteOutcome<AckedRevocation> {
         self.revoke_by(
             node,
-            &json!({"issued_before": moment, "reason": "story"}),
+            &json!({"issued_before": moment, "reason": "test"}),
             Operation::RevokeBefore {
                 below: spared.index,
             },

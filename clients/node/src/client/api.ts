@@ -9,59 +9,59 @@ export interface components {
          * @enum {string}
          */
         AcrName: "aal1" | "aal2" | "aal3";
-        /** @description The staff member's own session, and why the staff member acts as the user. */
+        /** @description The staff member's own session and the reason for impersonating the user. */
         ActorRequest: {
             reason: string;
             session_id?: string | null;
             session_jwt?: string | null;
-            /** @description Names the staff member's session. Send this, `session_jwt` or `session_id`. That session must be active, and have another user. */
+            /** @description Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The session must be active and belong to a different user. */
             session_token?: string | null;
         };
-        /** @description The staff member who acts as the user. */
+        /** @description The staff member who is impersonating the user. */
         ActorShape: {
             reason: string;
             session_id: string;
             user_id: string;
         };
-        /** @description From when on services must see the new claims. */
+        /** @description When services must see the new claims. */
         Apply: "next_jwt" | "now";
         /**
          * Format: date-time
          * @description A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
          */
         At: string;
-        /** @description The credential to check, and further requirements. Send `session_token` or `session_jwt`. */
+        /** @description The credential to validate, along with optional requirements. Send either `session_token` or `session_jwt`. */
         AuthenticateRequest: {
             /** @description The default is `local`. */
             consistency?: components["schemas"]["Consistency"] | null;
             /**
              * Format: uint64
-             * @description Also extends the session, so that it ends this many seconds from now. This shortens a session only after `session_ttl_max_seconds` was lowered. The API key also needs the scope `sessions:write`.
+             * @description Extends the session so that it expires this many seconds from now. This shortens the session only if `session_ttl_max_seconds` has been lowered. Requires the additional scope `sessions:write`.
              */
             extend_seconds?: number | null;
             /**
              * Format: uint64
-             * @description The highest age of the newest factor. If the user has no factor that is recent enough, the response is 401 `reauthentication_required`.
+             * @description The maximum age of the most recent factor. If no factor is recent enough, the node returns 401 `reauthentication_required`.
              */
             max_factor_age_seconds?: number | null;
-            /** @description The level that the user must have reached. Otherwise the response is 401 `reauthentication_required`. */
+            /** @description The minimum assurance level. If the session has not reached it, the node returns 401 `reauthentication_required`. */
             required_acr?: components["schemas"]["AcrName"] | null;
-            /** @description You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says. */
+            /** @description An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows. */
             session_jwt?: string | null;
             session_token?: string | null;
-            /** @description `true`: the response also has `data` and `data_version`, if the session has data. The node then asks a majority first, unless you send `consistency`. */
+            /** @description If `true` and the session has data, the response includes `data` and `data_version`. The node then checks with a quorum first, unless you specify `consistency`. */
             with_data?: boolean | null;
         };
         /** @description The changes to a session. */
         ChangeRequest: {
             /**
-             * @description The session also gets a new session token, and the old one is no longer valid. Put the new token into the cookie. The policy's `rotate_on_reauthentication` can switch this off.
+             * @description Adding a factor also replaces the session token, so store the new token in the cookie. The policy's `rotate_on_reauthentication` setting can disable this.
              *
-             *     A session that a web framework keeps by the Redis protocol stays under its key. A visitor's session takes no factor.
+             *     A session stored through the Redis-compatible endpoint keeps its key. An anonymous session cannot have factors.
              */
             add_factor?: components["schemas"]["FactorRequest"] | null;
             apply?: components["schemas"]["Apply"];
-            /** @description A merge patch (RFC 7396): `null` removes a member. */
+            /** @description A merge patch (RFC 7396), in which `null` removes a field. */
             attributes?: {
                 [key: string]: unknown;
             } | null;
@@ -69,10 +69,10 @@ export interface components {
             claims?: {
                 [key: string]: unknown;
             } | null;
-            /** @description When the node responds; only with `"apply": "now"`. The default is `quorum`. */
+            /** @description How far the change must propagate before the node responds. Allowed only with `"apply": "now"`. The default is `quorum`. */
             confirm?: components["schemas"]["Confirm"];
         };
-        /** @description How far a revocation must have spread before the response. */
+        /** @description How far a revocation must propagate before the node responds. */
         Confirm: "quorum" | "everywhere";
         /** @description Which nodes and verifiers have acknowledged a revocation. */
         Confirmation: {
@@ -80,22 +80,22 @@ export interface components {
             early: boolean;
             /**
              * Format: uint64
-             * @description The time from the request to the confirmation, microseconds.
+             * @description The time from the request to the confirmation, in microseconds.
              */
             elapsed_us: number;
             nodes: components["schemas"]["Nodes"];
-            /** @description Verifiers that accept while stale and did not acknowledge the revocation. They may still accept what was revoked. */
+            /** @description Verifiers that accept JWTs while stale and did not acknowledge the revocation. They may still accept the revoked credentials. */
             unbounded: components["schemas"]["Unbounded"][];
             /**
              * Format: uint64
-             * @description How many further groups of verifiers could not be counted and are missing in `unbounded`.
+             * @description The number of additional verifier groups that could not be counted and are omitted from `unbounded`.
              */
             unbounded_more?: number;
             verifiers: components["schemas"]["Verifiers"];
-            /** @description Nodes and verifiers that did not acknowledge the revocation. The request waited until their leases had expired, so they do not accept what was revoked. */
+            /** @description Nodes and verifiers that did not acknowledge the revocation. The request waited for their leases to expire, so they no longer accept the revoked credentials. */
             waited_for: components["schemas"]["WaitedFor"][];
         };
-        /** @description How recent the data in the answer must be. */
+        /** @description How up to date the response must be. */
         Consistency: "local" | "strict";
         /** @description A factor with which the user has authenticated. */
         FactorRequest: {
@@ -108,23 +108,23 @@ export interface components {
             at: string;
             method: string;
         };
-        /** @description What one node has reported while a confirmation runs. */
+        /** @description One node's progress during a confirmation. */
         NodeProgress: {
-            /** @description Whether the node has applied the revocation; `null` if it has not answered. */
+            /** @description Whether the node has applied the revocation, or `null` if it has not responded. */
             applied: boolean | null;
             /**
              * Format: uint64
-             * @description Microseconds from the request until the node reported that it has applied the revocation. The node holds that report back for its verifiers, at most 0.5 s.
+             * @description The time in microseconds from the request until the node reported applying the revocation. The node delays this report by up to 0.5 s while it waits for its verifiers.
              */
             applied_after_us: number | null;
             /** Format: uint64 */
             node_id: number;
             /**
              * Format: uint64
-             * @description Microseconds from the request until the node reported that its verifiers refuse too, except unbounded ones. `null` if that report never came: then the leases had expired after `confirmed.elapsed_us`.
+             * @description The time in microseconds from the request until the node reported that its verifiers, except unbounded ones, also reject the credentials. `null` if that report never arrived, in which case the leases had expired after `confirmed.elapsed_us`.
              */
             refused_after_us: number | null;
-            /** @description The verifiers that follow the node; `null` before it has applied the revocation. */
+            /** @description The verifiers connected to the node, or `null` until the node has applied the revocation. */
             verifiers: components["schemas"]["VerifierProgress"] | null;
         };
         Nodes: {
@@ -135,7 +135,7 @@ export interface components {
             /** Format: uint64 */
             total: number;
         };
-        /** @description An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` says what to do for each code. */
+        /** @description An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` explains how to handle each code. */
         Problem: {
             code: string;
             detail: string;
@@ -148,34 +148,34 @@ export interface components {
         /** @description The sessions to revoke, and options. */
         RevokeRequest: {
             /**
-             * @description Ends all sessions that the API keys of this application have started. Use it after a key has leaked, and revoke that key first. For another application than its own, the API key also needs `admin:write`.
+             * @description Revokes all sessions created by this application's API keys. Use it after a key has leaked, and revoke the key first. To revoke the sessions of a different application, the API key also needs `admin:write`.
              *
-             *     Beside `user_id`, it must be an added application. The user's sessions then end there, and in the applications that share its users.
+             *     When combined with `user_id`, this must be a registered application. The user's sessions are then revoked in that application and in the applications that share its users.
              */
             application?: string | null;
-            /** @description When the node responds. The default is `quorum`. */
+            /** @description How far the revocation must propagate before the node responds. The default is `quorum`. */
             confirm?: components["schemas"]["Confirm"] | null;
-            /** @description `true`: only counts the sessions. With the parameter `consistency=local`, the node counts those that it knows. */
+            /** @description If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them from its local state. */
             dry_run?: boolean | null;
-            /** @description With `user_id`: this session goes on. */
+            /** @description With `user_id`, a session to keep active. */
             except_session_id?: string | null;
-            /** @description Ends the sessions of all users that started before this time. The API key also needs `admin:write`. Beside `user_id`, it ends only sessions of that user, and the key does not need `admin:write`. */
+            /** @description Revokes all sessions created before this time, which also requires `admin:write`. When combined with `user_id`, it revokes only that user's sessions and does not require `admin:write`. */
             issued_before?: components["schemas"]["At"] | null;
-            /** @description Why the sessions end. The feed shows it to verifiers. */
+            /** @description The reason for the revocation, which verifiers receive in the revocation feed. */
             reason?: string | null;
-            /** @description Ends one session. Send only one of `session_id`, `session_token`, `session_jwt`, `user_id`, `application` and `issued_before`. Only `user_id` may have the last two beside it. */
+            /** @description Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `user_id`, `application`, and `issued_before`. As an exception, `user_id` can be combined with the last two. */
             session_id?: string | null;
-            /** @description Ends the session of this JWT. */
+            /** @description Revokes the session that this JWT belongs to. */
             session_jwt?: string | null;
-            /** @description Ends the session of this token. */
+            /** @description Revokes the session that this token belongs to. */
             session_token?: string | null;
-            /** @description Ends all sessions of this user. */
+            /** @description Revokes all of this user's sessions. */
             user_id?: string | null;
         };
-        /** @description Who has revoked a session, and why. */
+        /** @description Who revoked a session, and why. */
         RevokedShape: {
             at: string;
-            /** @description The name of the API key, or the id of a session. That is the newer session that took the place of this one, the session with which the user ended it, or the staff member's session with which it ended. */
+            /** @description The name of an API key or the ID of a session. A session ID identifies the newer session that replaced this one, the session from which the user logged this one out, or the staff member's session that this one ended with. */
             by: string;
             /**
              * Format: uint64
@@ -186,9 +186,9 @@ export interface components {
         };
         /** @description A session, and its new credentials if there are any. */
         SessionAnswer: {
-            /** @description Which nodes and verifiers have acknowledged the change; only with `confirm`. */
+            /** @description The nodes and verifiers that acknowledged the change. Included only with `confirm`. */
             confirmed?: components["schemas"]["Confirmation"] | null;
-            /** @description The data beside the session, in Base64. Only if the request asks for it. */
+            /** @description The session's data, encoded in Base64. Included only if requested. */
             data?: string | null;
             /**
              * Format: uint64
@@ -202,25 +202,25 @@ export interface components {
             jwt_expires_at?: string | null;
             /**
              * Format: uint64
-             * @description The number of verifiers of earlier releases. They accept the JWTs from before the change until these expire. `null` if a node did not answer.
+             * @description The number of verifiers that run an earlier release and therefore accept older JWTs until they expire. `null` if a node did not respond.
              */
             older_verifiers?: number | null;
             position?: string;
             session: components["schemas"]["SessionShape"];
-            /** @description Absent for the session of a visitor. */
+            /** @description Omitted for an anonymous session. */
             session_jwt?: string | null;
-            /** @description Only after a start, and after a new factor has replaced the token. */
+            /** @description Included only when the session is created or when a new factor replaces the token. */
             session_token?: string | null;
         };
         SessionPage: {
             next_cursor: string | null;
             sessions: components["schemas"]["SessionShape"][];
-            /** @description If the list is empty: the applications whose stored sessions may have logins of the user that Curfew does not see. */
+            /** @description If the list is empty, the applications whose stored sessions may include logins by this user that Curfew cannot identify. */
             stored_sessions?: components["schemas"]["StoreReport"][];
         };
         /** @description A session. */
         SessionShape: {
-            /** @description A staff member who acts as the user in this session. */
+            /** @description The staff member who is impersonating the user in this session. */
             actor?: components["schemas"]["ActorShape"] | null;
             attributes: {
                 [key: string]: unknown;
@@ -229,154 +229,154 @@ export interface components {
             claims: {
                 [key: string]: unknown;
             };
-            /** @description Only after the end of the session. */
+            /** @description Included only after the session has ended. */
             ended_at?: string | null;
             expires_at: string;
             factors: components["schemas"]["FactorShape"][];
             idle_expires_at: string | null;
             last_seen_at: string;
-            /** @description Only if the session was revoked. */
+            /** @description Included only if the session was revoked. */
             revoked?: components["schemas"]["RevokedShape"] | null;
             session_id: string;
             started_at: string;
             /** @description `active`, `expired` or `revoked`. */
             status: string;
-            /** @description `null`: the visitor has not logged in. */
+            /** @description `null` for an anonymous session. */
             user_id: string | null;
             /**
              * Format: uint64
-             * @description The version that `ETag` shows, for `If-Match`.
+             * @description The version that is returned in `ETag`, for use with `If-Match`.
              */
             version: number;
         };
         /** @description The result of a revocation. */
         SessionsEnded: {
-            /** @description How many of them each application had; only for the sessions of a user. The sum is below `revoked` if the node has not applied the revocation yet, or if the user has more than 100,000 records. */
+            /** @description The number of revoked sessions per application, included only when revoking a user's sessions. The sum is less than `revoked` if the node has not applied the revocation yet or if the user has more than 100,000 session records. */
             applications?: {
                 [key: string]: number;
             } | null;
-            /** @description Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`. */
+            /** @description The nodes and verifiers that acknowledged the revocation. Included only with `confirm=everywhere`. */
             confirmed?: components["schemas"]["Confirmation"] | null;
             dry_run?: boolean;
             /** Format: uint64 */
             elapsed_ms: number;
             /** Format: uint64 */
             index: number;
-            /** @description The last report of each node; only with `confirm=everywhere`. */
+            /** @description The last report from each node. Included only with `confirm=everywhere`. */
             nodes?: components["schemas"]["NodeProgress"][] | null;
             position: string;
-            /** @description The position for `GET /admin/v1/receipts/{position}`; only if the cluster will keep a receipt. */
+            /** @description The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will store a receipt. */
             receipt?: string | null;
             /**
              * Format: uint64
-             * @description How many sessions have ended; in a dry run, how many would end.
+             * @description The number of sessions that were revoked or, in a dry run, would be revoked.
              */
             revoked: number;
-            /** @description The applications whose stored sessions may have logins of the user that Curfew does not see. */
+            /** @description The applications whose stored sessions may include logins by this user that Curfew cannot identify. */
             stored_sessions?: components["schemas"]["StoreReport"][];
         };
-        /** @description The session to start. */
+        /** @description The session to create. */
         StartRequest: {
             /**
-             * @description A staff member who acts as the user, to see what the user sees. Your application decides whether the staff member may do that. The session shows `actor` in each response. Its JWT has the staff member's user id as `act.sub` (RFC 8693), so your services can refuse what only the user may do.
+             * @description A staff member who impersonates the user in order to see what the user sees. Your application decides who is allowed to do this. Every response for the session includes `actor`. The session's JWTs contain the staff member's user ID as `act.sub` (RFC 8693), so your services can reject actions that only the user should perform.
              *
-             *     The session lives for an hour at most. It ends with the staff member's own session, whatever ends that one: a revocation, a newer login, the expiry or the idle time-out.
+             *     The session lasts at most one hour. It also ends when the staff member's own session ends for any reason: revocation, a newer login, expiration, or the idle timeout.
              *
-             *     It does not count for the limit of sessions per user. It has no factors, so it does not reach `aal2`. It cannot list or end the user's devices, but the user sees it among them. The audit log records the start, with the reason. A cluster has at most 1,000 such sessions at a time.
+             *     The session does not count toward the per-user limit. It has no factors, so it cannot reach `aal2`. It cannot list or log out the user's devices, but it appears in the user's device list. The audit log records its creation and the reason. A cluster allows at most 1,000 impersonation sessions at a time.
              */
             actor?: components["schemas"]["ActorRequest"] | null;
-            /** @description Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it. */
+            /** @description Data that your application stores with the session, up to 4,096 bytes. Attributes are not included in JWTs. */
             attributes?: {
                 [key: string]: unknown;
             } | null;
-            /** @description The services that the JWTs are for. The default is the audience of the cluster. The sessions of an added application always have its audience, and no other. */
+            /** @description The services that the JWTs are intended for. Defaults to the cluster's audience. The sessions of a registered application always have exactly that application's audience. */
             audience?: string[] | null;
-            /** @description Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves. */
+            /** @description Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names. */
             claims?: {
                 [key: string]: unknown;
             } | null;
-            /** @description Bytes that your application stores beside the session, in Base64. The policy's `session_data_max_bytes` limits them. */
+            /** @description Base64-encoded data to store with the session. Its size is limited by the policy's `session_data_max_bytes`. */
             data?: string | null;
             /** @description The factors that your application has verified, at most 16. */
             factors?: components["schemas"]["FactorRequest"][] | null;
             /**
-             * @description The ID token of the login at your provider, which your application has checked. A logout at the provider then ends the session. The node does not store the token.
+             * @description The ID token from the login at your identity provider, which your application must have verified. A logout at the provider then revokes the session. The node does not store the token.
              *
-             *     The response is 400 if `iss` and `aud` are those of no provider of your application, or the token is older than an hour. It is 409 `logged_out_at_provider` if the logout came first.
+             *     The node returns 400 if `iss` and `aud` do not match any of your application's providers or if the token is more than an hour old. It returns 409 `logged_out_at_provider` if the logout has already arrived.
              */
             id_token?: string | null;
             /**
              * Format: uint64
-             * @description The idle time-out. The policy has the default and the cap.
+             * @description The idle timeout. The policy sets the default and the maximum.
              */
             idle_timeout_seconds?: number | null;
             /**
-             * @description The session token of the browser's earlier login. That session ends in the same write, and does not count for the limit of sessions. If the node refuses the start, that session goes on. An unknown or ended session is no error.
+             * @description The session token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *
-             *     The API key also needs the scope `sessions:revoke`, and the audit log records the call. While a member runs an earlier release, the response is 400.
+             *     This field requires the additional scope `sessions:revoke`, and the call is recorded in the audit log. While any member runs an earlier release, the node returns 400.
              */
             replaces_token?: string | null;
             /**
-             * @description A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII characters, drawn at random. By default, Curfew makes one.
+             * @description A custom session token, such as your web framework's session ID. It must be randomly generated and consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.
              *
-             *     Your token can stand wherever a session token can. It must not begin with `cft_`, `cfk_` or `ses_`. If another active session has it, the response is 409 `session_token_taken`. After the end of that session, you can use it again.
+             *     A custom token works wherever a session token is accepted. It must not begin with `cft_`, `cfk_`, or `ses_`. If another active session uses the same token, the node returns 409 `session_token_taken`. You can reuse the token after that session ends.
              */
             session_token?: string | null;
             /**
              * Format: uint64
-             * @description The lifetime. The policy has the default and the cap.
+             * @description The session's lifetime. The policy sets the default and the maximum.
              */
             ttl_seconds?: number | null;
             /**
-             * @description The user, up to 255 bytes. Without it, the session belongs to a visitor, for example to keep a basket until the login.
+             * @description The user ID, up to 255 bytes. If omitted, the session is anonymous, which is useful for keeping a shopping cart until the visitor logs in.
              *
-             *     A visitor's session has no JWT. It lives for `visitor_ttl_seconds` of the policy at most, even if you ask for more. `authenticate` accepts it; `forward-auth` and `introspect` do not.
+             *     An anonymous session has no JWT. Its TTL is capped at the policy's `visitor_ttl_seconds`, even if you request more. `authenticate` accepts anonymous sessions, but `forward-auth` and `introspect` do not.
              */
             user_id?: string | null;
-            /** @description The session token of the visitor who logs in. That session ends in the same write. Its data goes on in the new session, unless you send `data`. If the visitor's session has ended before, the new session starts without its data. */
+            /** @description The token of the anonymous session that the user had before logging in. That session ends in the same write, and the new session inherits its data unless you send `data`. If the anonymous session has already ended, the new session starts without its data. */
             visitor_token?: string | null;
         };
-        /** @description The sessions that one application keeps by the Redis protocol. */
+        /** @description A report on the sessions that an application stores through the Redis-compatible endpoint. */
         StoreReport: {
             application: string;
             /**
              * Format: uint64
-             * @description How many have a shorter lifetime than the application has asked for.
+             * @description The number of sessions whose TTL is shorter than the application requested.
              */
             cut: number;
-            /** @description The numbers of the Redis databases in which they were written. */
+            /** @description The numbers of the Redis databases that the sessions were written to. */
             databases: number[];
             /**
              * Format: uint64
-             * @description How many plain values the application has beside its sessions.
+             * @description The number of non-session keys that the application has.
              */
             plain_values: number;
-            /** @description Whether the leader reads the sessions again, so that the numbers may change. */
+            /** @description Whether the leader is reindexing the sessions, in which case the counts may change. */
             reading_again: boolean;
             /**
              * Format: uint64
-             * @description How many logins have started under the key of a revoked login of their user.
+             * @description The number of logins created under the key of a revoked login by the same user.
              */
             returned: number;
             /** Format: uint64 */
             sessions: number;
-            /** @description The counts in one line. */
+            /** @description A one-line summary of the counts. */
             summary: string;
             /**
              * Format: uint64
-             * @description How many values Curfew cannot read.
+             * @description The number of values that Curfew cannot read.
              */
             unreadable: number;
-            /** @description What is wrong, and what to do. */
+            /** @description Any problems, with their fixes. */
             warnings: string[];
             /**
              * Format: uint64
-             * @description In how many of them Curfew sees a user.
+             * @description The number of sessions in which Curfew has identified a user.
              */
             with_user: number;
             /**
              * Format: uint64
-             * @description How many may be permanent records: they have no lifetime, and are no logins of a known framework. The policy ends them.
+             * @description The number of values that may be permanent records, because they have no TTL and are not logins from a known framework. The policy will expire them.
              */
             without_lifetime: number;
         };
@@ -388,7 +388,7 @@ export interface components {
             node_id: number;
             /**
              * Format: uint64
-             * @description The number of verifiers; absent if unknown.
+             * @description The number of verifiers, omitted if unknown.
              */
             verifiers?: number | null;
             why: string;
@@ -396,7 +396,7 @@ export interface components {
         VerifierProgress: {
             /** Format: uint64 */
             acked: number;
-            /** @description The names of the API keys of those that have not acknowledged; not of all, if there are many. */
+            /** @description The API key names of the verifiers that have not acknowledged. A long list is truncated. */
             api_keys: string[];
             /** Format: uint64 */
             lease_expired: number;
@@ -404,7 +404,7 @@ export interface components {
             unbounded: number;
             /**
              * Format: uint64
-             * @description They may accept what was revoked until their lease expires.
+             * @description The number of verifiers that may accept the revoked credentials until their lease expires.
              */
             waiting: number;
         };
@@ -424,7 +424,7 @@ export interface components {
             node_id: number;
             /**
              * Format: uint64
-             * @description The number of verifiers. For a node that did not answer: how many followed it when it last answered. Absent if unknown.
+             * @description The number of verifiers, omitted if unknown. For a node that did not respond, this is the number that were connected when it last responded.
              */
             verifiers?: number | null;
             why: string;

@@ -12,14 +12,14 @@ from ._typing import NotRequired
 
 
 class ActorRequest(TypedDict):
-    """The staff member's own session, and why the staff member acts as the user."""
+    """The staff member's own session and the reason for impersonating the user."""
 
     reason: str
     session_id: NotRequired[str | None]
     session_jwt: NotRequired[str | None]
     session_token: NotRequired[str | None]
-    """Names the staff member's session. Send this, `session_jwt` or `session_id`. That session must be
-    active, and have another user."""
+    """Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The session
+    must be active and belong to a different user."""
 
 
 At = str
@@ -36,135 +36,141 @@ class FactorRequest(TypedDict):
 
 
 class StartRequest(TypedDict):
-    """The session to start."""
+    """The session to create."""
 
     actor: NotRequired[ActorRequest | None]
-    """A staff member who acts as the user, to see what the user sees. Your application decides whether the
-    staff member may do that. The session shows `actor` in each response. Its JWT has the staff member's
-    user id as `act.sub` (RFC 8693), so your services can refuse what only the user may do.  The session
-    lives for an hour at most. It ends with the staff member's own session, whatever ends that one: a
-    revocation, a newer login, the expiry or the idle time-out.  It does not count for the limit of
-    sessions per user. It has no factors, so it does not reach `aal2`. It cannot list or end the user's
-    devices, but the user sees it among them. The audit log records the start, with the reason. A
-    cluster has at most 1,000 such sessions at a time."""
+    """A staff member who impersonates the user in order to see what the user sees. Your application
+    decides who is allowed to do this. Every response for the session includes `actor`. The session's
+    JWTs contain the staff member's user ID as `act.sub` (RFC 8693), so your services can reject actions
+    that only the user should perform.  The session lasts at most one hour. It also ends when the staff
+    member's own session ends for any reason: revocation, a newer login, expiration, or the idle
+    timeout.  The session does not count toward the per-user limit. It has no factors, so it cannot
+    reach `aal2`. It cannot list or log out the user's devices, but it appears in the user's device
+    list. The audit log records its creation and the reason. A cluster allows at most 1,000
+    impersonation sessions at a time."""
     attributes: NotRequired[dict[str, Any] | None]
-    """Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it."""
+    """Data that your application stores with the session, up to 4,096 bytes. Attributes are not included
+    in JWTs."""
     audience: NotRequired[list[str] | None]
-    """The services that the JWTs are for. The default is the audience of the cluster. The sessions of an
-    added application always have its audience, and no other."""
+    """The services that the JWTs are intended for. Defaults to the cluster's audience. The sessions of a
+    registered application always have exactly that application's audience."""
     claims: NotRequired[dict[str, Any] | None]
-    """Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves."""
+    """Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names."""
     data: NotRequired[str | None]
-    """Bytes that your application stores beside the session, in Base64. The policy's
-    `session_data_max_bytes` limits them."""
+    """Base64-encoded data to store with the session. Its size is limited by the policy's
+    `session_data_max_bytes`."""
     factors: NotRequired[list[FactorRequest] | None]
     """The factors that your application has verified, at most 16."""
     id_token: NotRequired[str | None]
-    """The ID token of the login at your provider, which your application has checked. A logout at the
-    provider then ends the session. The node does not store the token.  The response is 400 if `iss` and
-    `aud` are those of no provider of your application, or the token is older than an hour. It is 409
-    `logged_out_at_provider` if the logout came first."""
+    """The ID token from the login at your identity provider, which your application must have verified. A
+    logout at the provider then revokes the session. The node does not store the token.  The node
+    returns 400 if `iss` and `aud` do not match any of your application's providers or if the token is
+    more than an hour old. It returns 409 `logged_out_at_provider` if the logout has already arrived."""
     idle_timeout_seconds: NotRequired[int | None]
-    """The idle time-out. The policy has the default and the cap."""
+    """The idle timeout. The policy sets the default and the maximum."""
     replaces_token: NotRequired[str | None]
-    """The session token of the browser's earlier login. That session ends in the same write, and does not
-    count for the limit of sessions. If the node refuses the start, that session goes on. An unknown or
-    ended session is no error.  The API key also needs the scope `sessions:revoke`, and the audit log
-    records the call. While a member runs an earlier release, the response is 400."""
+    """The session token from the browser's previous login. That session is revoked in the same write and
+    does not count toward the session limit. If the node rejects the request, that session remains
+    active. An unknown or ended session is not an error.  This field requires the additional scope
+    `sessions:revoke`, and the call is recorded in the audit log. While any member runs an earlier
+    release, the node returns 400."""
     session_token: NotRequired[str | None]
-    """A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII
-    characters, drawn at random. By default, Curfew makes one.  Your token can stand wherever a session
-    token can. It must not begin with `cft_`, `cfk_` or `ses_`. If another active session has it, the
-    response is 409 `session_token_taken`. After the end of that session, you can use it again."""
+    """A custom session token, such as your web framework's session ID. It must be randomly generated and
+    consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.  A custom
+    token works wherever a session token is accepted. It must not begin with `cft_`, `cfk_`, or `ses_`.
+    If another active session uses the same token, the node returns 409 `session_token_taken`. You can
+    reuse the token after that session ends."""
     ttl_seconds: NotRequired[int | None]
-    """The lifetime. The policy has the default and the cap."""
+    """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]
-    """The session token of the visitor who logs in. That session ends in the same write. Its data goes on
-    in the new session, unless you send `data`. If the visitor's session has ended before, the new
-    session starts without its data."""
+    """The token of the anonymous session that the user had before logging in. That session ends in the
+    same write, and the new session inherits its data unless you send `data`. If the anonymous session
+    has already ended, the new session starts without its data."""
 
 
 Consistency = Literal["local"] | Literal["strict"]
-"""How recent the data in the answer must be."""
+"""How up to date the response must be."""
 
 AcrName = Literal["aal1", "aal2", "aal3"]
 """An assurance level."""
 
 
 class AuthenticateRequest(TypedDict):
-    """The credential to check, and further requirements. Send `session_token` or `session_jwt`."""
+    """The credential to validate, along with optional requirements. Send either `session_token` or
+    `session_jwt`."""
 
     consistency: NotRequired[Consistency | None]
     """The default is `local`."""
     extend_seconds: NotRequired[int | None]
-    """Also extends the session, so that it ends this many seconds from now. This shortens a session only
-    after `session_ttl_max_seconds` was lowered. The API key also needs the scope `sessions:write`."""
+    """Extends the session so that it expires this many seconds from now. This shortens the session only if
+    `session_ttl_max_seconds` has been lowered. Requires the additional scope `sessions:write`."""
     max_factor_age_seconds: NotRequired[int | None]
-    """The highest age of the newest factor. If the user has no factor that is recent enough, the response
-    is 401 `reauthentication_required`."""
+    """The maximum age of the most recent factor. If no factor is recent enough, the node returns 401
+    `reauthentication_required`."""
     required_acr: NotRequired[AcrName | None]
-    """The level that the user must have reached. Otherwise the response is 401
+    """The minimum assurance level. If the session has not reached it, the node returns 401
     `reauthentication_required`."""
     session_jwt: NotRequired[str | None]
-    """You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says."""
+    """An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows."""
     session_token: NotRequired[str | None]
     with_data: NotRequired[bool | None]
-    """`true`: the response also has `data` and `data_version`, if the session has data. The node then asks
-    a majority first, unless you send `consistency`."""
+    """If `true` and the session has data, the response includes `data` and `data_version`. The node then
+    checks with a quorum first, unless you specify `consistency`."""
 
 
 Apply = Literal["next_jwt"] | Literal["now"]
-"""From when on services must see the new claims."""
+"""When services must see the new claims."""
 
 Confirm = Literal["quorum"] | Literal["everywhere"]
-"""How far a revocation must have spread before the response."""
+"""How far a revocation must propagate before the node responds."""
 
 
 class ChangeRequest(TypedDict):
     """The changes to a session."""
 
     add_factor: NotRequired[FactorRequest | None]
-    """The session also gets a new session token, and the old one is no longer valid. Put the new token
-    into the cookie. The policy's `rotate_on_reauthentication` can switch this off.  A session that a
-    web framework keeps by the Redis protocol stays under its key. A visitor's session takes no factor."""
+    """Adding a factor also replaces the session token, so store the new token in the cookie. The policy's
+    `rotate_on_reauthentication` setting can disable this.  A session stored through the Redis-
+    compatible endpoint keeps its key. An anonymous session cannot have factors."""
     apply: NotRequired[Apply]
     attributes: NotRequired[dict[str, Any] | None]
-    """A merge patch (RFC 7396): `null` removes a member."""
+    """A merge patch (RFC 7396), in which `null` removes a field."""
     claims: NotRequired[dict[str, Any] | None]
     """A merge patch, like `attributes`."""
     confirm: NotRequired[Confirm]
-    """When the node responds; only with `"apply": "now"`. The default is `quorum`."""
+    """How far the change must propagate before the node responds. Allowed only with `"apply": "now"`. The
+    default is `quorum`."""
 
 
 class RevokeRequest(TypedDict):
     """The sessions to revoke, and options."""
 
     application: NotRequired[str | None]
-    """Ends all sessions that the API keys of this application have started. Use it after a key has leaked,
-    and revoke that key first. For another application than its own, the API key also needs
-    `admin:write`.  Beside `user_id`, it must be an added application. The user's sessions then end
-    there, and in the applications that share its users."""
+    """Revokes all sessions created by this application's API keys. Use it after a key has leaked, and
+    revoke the key first. To revoke the sessions of a different application, the API key also needs
+    `admin:write`.  When combined with `user_id`, this must be a registered application. The user's
+    sessions are then revoked in that application and in the applications that share its users."""
     confirm: NotRequired[Confirm | None]
-    """When the node responds. The default is `quorum`."""
+    """How far the revocation must propagate before the node responds. The default is `quorum`."""
     dry_run: NotRequired[bool | None]
-    """`true`: only counts the sessions. With the parameter `consistency=local`, the node counts those that
-    it knows."""
+    """If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them
+    from its local state."""
     except_session_id: NotRequired[str | None]
-    """With `user_id`: this session goes on."""
+    """With `user_id`, a session to keep active."""
     issued_before: NotRequired[At | None]
-    """Ends the sessions of all users that started before this time. The API key also needs `admin:write`.
-    Beside `user_id`, it ends only sessions of that user, and the key does not need `admin:write`."""
+    """Revokes all sessions created before this time, which also requires `admin:write`. When combined with
+    `user_id`, it revokes only that user's sessions and does not require `admin:write`."""
     reason: NotRequired[str | None]
-    """Why the sessions end. The feed shows it to verifiers."""
+    """The reason for the revocation, which verifiers receive in the revocation feed."""
     session_id: NotRequired[str | None]
-    """Ends one session. Send only one of `session_id`, `session_token`, `session_jwt`, `user_id`,
-    `application` and `issued_before`. Only `user_id` may have the last two beside it."""
+    """Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `user_id`,
+    `application`, and `issued_before`. As an exception, `user_id` can be combined with the last two."""
     session_jwt: NotRequired[str | None]
-    """Ends the session of this JWT."""
+    """Revokes the session that this JWT belongs to."""
     session_token: NotRequired[str | None]
-    """Ends the session of this token."""
+    """Revokes the session that this token belongs to."""
     user_id: NotRequired[str | None]
-    """Ends all sessions of this user."""
+    """Revokes all of this user's sessions."""
 
 
 class Nodes(TypedDict):
@@ -182,7 +188,7 @@ class Unbounded(TypedDict):
     api_key: NotRequired[str]
     node_id: int
     verifiers: NotRequired[int]
-    """The number of verifiers; absent if unknown."""
+    """The number of verifiers, omitted if unknown."""
     why: str
 
 
@@ -201,8 +207,8 @@ class WaitedFor(TypedDict):
     api_key: NotRequired[str]
     node_id: int
     verifiers: NotRequired[int]
-    """The number of verifiers. For a node that did not answer: how many followed it when it last answered.
-    Absent if unknown."""
+    """The number of verifiers, omitted if unknown. For a node that did not respond, this is the number
+    that were connected when it last responded."""
     why: str
 
 
@@ -213,21 +219,21 @@ class Confirmation(TypedDict):
     """`true`: every node and every verifier is accounted for. `false`: the request waited until the
     longest lease had expired."""
     elapsed_us: int
-    """The time from the request to the confirmation, microseconds."""
+    """The time from the request to the confirmation, in microseconds."""
     nodes: Nodes
     unbounded: list[Unbounded]
-    """Verifiers that accept while stale and did not acknowledge the revocation. They may still accept what
-    was revoked."""
+    """Verifiers that accept JWTs while stale and did not acknowledge the revocation. They may still accept
+    the revoked credentials."""
     unbounded_more: NotRequired[int]
-    """How many further groups of verifiers could not be counted and are missing in `unbounded`."""
+    """The number of additional verifier groups that could not be counted and are omitted from `unbounded`."""
     verifiers: Verifiers
     waited_for: list[WaitedFor]
-    """Nodes and verifiers that did not acknowledge the revocation. The request waited until their leases
-    had expired, so they do not accept what was revoked."""
+    """Nodes and verifiers that did not acknowledge the revocation. The request waited for their leases to
+    expire, so they no longer accept the revoked credentials."""
 
 
 class Actor(TypedDict):
-    """The staff member who acts as the user."""
+    """The staff member who is impersonating the user."""
 
     reason: str
     session_id: str
@@ -242,13 +248,13 @@ class Factor(TypedDict):
 
 
 class Revoked(TypedDict):
-    """Who has revoked a session, and why."""
+    """Who revoked a session, and why."""
 
     at: str
     by: str
-    """The name of the API key, or the id of a session. That is the newer session that took the place of
-    this one, the session with which the user ended it, or the staff member's session with which it
-    ended."""
+    """The name of an API key or the ID of a session. A session ID identifies the newer session that
+    replaced this one, the session from which the user logged this one out, or the staff member's
+    session that this one ended with."""
     index: int
     """The index of the log entry."""
     reason: str | None
@@ -258,49 +264,49 @@ class Session(TypedDict):
     """A session."""
 
     actor: NotRequired[Actor]
-    """A staff member who acts as the user in this session."""
+    """The staff member who is impersonating the user in this session."""
     attributes: dict[str, Any]
     audience: list[str]
     claims: dict[str, Any]
     ended_at: NotRequired[str]
-    """Only after the end of the session."""
+    """Included only after the session has ended."""
     expires_at: str
     factors: list[Factor]
     idle_expires_at: str | None
     last_seen_at: str
     revoked: NotRequired[Revoked]
-    """Only if the session was revoked."""
+    """Included only if the session was revoked."""
     session_id: str
     started_at: str
     status: str
     """`active`, `expired` or `revoked`."""
     user_id: str | None
-    """`null`: the visitor has not logged in."""
+    """`null` for an anonymous session."""
     version: int
-    """The version that `ETag` shows, for `If-Match`."""
+    """The version that is returned in `ETag`, for use with `If-Match`."""
 
 
 class SessionAnswer(TypedDict):
     """A session, and its new credentials if there are any."""
 
     confirmed: NotRequired[Confirmation]
-    """Which nodes and verifiers have acknowledged the change; only with `confirm`."""
+    """The nodes and verifiers that acknowledged the change. Included only with `confirm`."""
     data: NotRequired[str]
-    """The data beside the session, in Base64. Only if the request asks for it."""
+    """The session's data, encoded in Base64. Included only if requested."""
     data_version: NotRequired[int]
     """The version of `data`."""
     elapsed_ms: NotRequired[int]
     index: NotRequired[int]
     jwt_expires_at: NotRequired[str]
     older_verifiers: NotRequired[int | None]
-    """The number of verifiers of earlier releases. They accept the JWTs from before the change until these
-    expire. `null` if a node did not answer."""
+    """The number of verifiers that run an earlier release and therefore accept older JWTs until they
+    expire. `null` if a node did not respond."""
     position: NotRequired[str]
     session: Session
     session_jwt: NotRequired[str]
-    """Absent for the session of a visitor."""
+    """Omitted for an anonymous session."""
     session_token: NotRequired[str]
-    """Only after a start, and after a new factor has replaced the token."""
+    """Included only when the session is created or when a new factor replaces the token."""
 
 
 class VerifierProgress(TypedDict):
@@ -308,78 +314,80 @@ class VerifierProgress(TypedDict):
 
     acked: int
     api_keys: list[str]
-    """The names of the API keys of those that have not acknowledged; not of all, if there are many."""
+    """The API key names of the verifiers that have not acknowledged. A long list is truncated."""
     lease_expired: int
     unbounded: int
     waiting: int
-    """They may accept what was revoked until their lease expires."""
+    """The number of verifiers that may accept the revoked credentials until their lease expires."""
 
 
 class NodeProgress(TypedDict):
-    """What one node has reported while a confirmation runs."""
+    """One node's progress during a confirmation."""
 
     applied: bool | None
-    """Whether the node has applied the revocation; `null` if it has not answered."""
+    """Whether the node has applied the revocation, or `null` if it has not responded."""
     applied_after_us: int | None
-    """Microseconds from the request until the node reported that it has applied the revocation. The node
-    holds that report back for its verifiers, at most 0.5 s."""
+    """The time in microseconds from the request until the node reported applying the revocation. The node
+    delays this report by up to 0.5 s while it waits for its verifiers."""
     node_id: int
     refused_after_us: int | None
-    """Microseconds from the request until the node reported that its verifiers refuse too, except
-    unbounded ones. `null` if that report never came: then the leases had expired after
-    `confirmed.elapsed_us`."""
+    """The time in microseconds from the request until the node reported that its verifiers, except
+    unbounded ones, also reject the credentials. `null` if that report never arrived, in which case the
+    leases had expired after `confirmed.elapsed_us`."""
     verifiers: VerifierProgress | None
-    """The verifiers that follow the node; `null` before it has applied the revocation."""
+    """The verifiers connected to the node, or `null` until the node has applied the revocation."""
 
 
 class StoreReport(TypedDict):
-    """The sessions that one application keeps by the Redis protocol."""
+    """A report on the sessions that an application stores through the Redis-compatible endpoint."""
 
     application: str
     cut: int
-    """How many have a shorter lifetime than the application has asked for."""
+    """The number of sessions whose TTL is shorter than the application requested."""
     databases: list[int]
-    """The numbers of the Redis databases in which they were written."""
+    """The numbers of the Redis databases that the sessions were written to."""
     plain_values: int
-    """How many plain values the application has beside its sessions."""
+    """The number of non-session keys that the application has."""
     reading_again: bool
-    """Whether the leader reads the sessions again, so that the numbers may change."""
+    """Whether the leader is reindexing the sessions, in which case the counts may change."""
     returned: int
-    """How many logins have started under the key of a revoked login of their user."""
+    """The number of logins created under the key of a revoked login by the same user."""
     sessions: int
     summary: str
-    """The counts in one line."""
+    """A one-line summary of the counts."""
     unreadable: int
-    """How many values Curfew cannot read."""
+    """The number of values that Curfew cannot read."""
     warnings: list[str]
-    """What is wrong, and what to do."""
+    """Any problems, with their fixes."""
     with_user: int
-    """In how many of them Curfew sees a user."""
+    """The number of sessions in which Curfew has identified a user."""
     without_lifetime: int
-    """How many may be permanent records: they have no lifetime, and are no logins of a known framework.
-    The policy ends them."""
+    """The number of values that may be permanent records, because they have no TTL and are not logins from
+    a known framework. The policy will expire them."""
 
 
 class SessionsEnded(TypedDict):
     """The result of a revocation."""
 
     applications: NotRequired[dict[str, Any]]
-    """How many of them each application had; only for the sessions of a user. The sum is below `revoked`
-    if the node has not applied the revocation yet, or if the user has more than 100,000 records."""
+    """The number of revoked sessions per application, included only when revoking a user's sessions. The
+    sum is less than `revoked` if the node has not applied the revocation yet or if the user has more
+    than 100,000 session records."""
     confirmed: NotRequired[Confirmation]
-    """Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`."""
+    """The nodes and verifiers that acknowledged the revocation. Included only with `confirm=everywhere`."""
     dry_run: NotRequired[bool]
     elapsed_ms: int
     index: int
     nodes: NotRequired[list[NodeProgress]]
-    """The last report of each node; only with `confirm=everywhere`."""
+    """The last report from each node. Included only with `confirm=everywhere`."""
     position: str
     receipt: NotRequired[str]
-    """The position for `GET /admin/v1/receipts/{position}`; only if the cluster will keep a receipt."""
+    """The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will
+    store a receipt."""
     revoked: int
-    """How many sessions have ended; in a dry run, how many would end."""
+    """The number of sessions that were revoked or, in a dry run, would be revoked."""
     stored_sessions: NotRequired[list[StoreReport]]
-    """The applications whose stored sessions may have logins of the user that Curfew does not see."""
+    """The applications whose stored sessions may include logins by this user that Curfew cannot identify."""
 
 
 class SessionPage(TypedDict):
@@ -388,5 +396,5 @@ class SessionPage(TypedDict):
     next_cursor: str | None
     sessions: list[Session]
     stored_sessions: NotRequired[list[StoreReport]]
-    """If the list is empty: the applications whose stored sessions may have logins of the user that Curfew
-    does not see."""
+    """If the list is empty, the applications whose stored sessions may include logins by this user that
+    Curfew cannot identify."""
