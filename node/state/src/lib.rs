@@ -49,6 +49,7 @@ pub use outbox::Backlog;
 pub use plain::{PlainCounts, PlainValue};
 pub use providers::AddedProvider;
 pub use queries::encrypted::{Encrypted, EncryptedSlice};
+pub use queries::growth::DiskUse;
 pub use queries::search::{SessionCounts, StoredSession};
 pub use queries::stores::StoredCounts;
 pub use rows::{

@@ -78,6 +78,17 @@ impl Health {
         self.free_space() >= self.0.floor_bytes
     }
 
+    /// Claims space for a write below the floor, unless that would leave too little for
+    /// revocations. The claim counts against the free space until the next measurement.
+    #[must_use]
+    pub fn try_claim(&self, bytes: u64) -> bool {
+        const RESERVED_BYTES: u64 = 8 << 20;
+        let claim = |free: u64| free.checked_sub(bytes).filter(|&it| it >= RESERVED_BYTES);
+        let free = &self.0.free_bytes;
+        free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+            .is_ok()
+    }
+
     /// The free space that a snapshot needs, with room for what the log adds meanwhile.
     pub fn snapshot_room(&self) -> u64 {
         let rows_bytes = Stats::get(&self.0.stats.rows_bytes);

@@ -213,6 +213,15 @@ mod tests {
     }
 
     #[test]
+    fn claims_add_up_and_leave_the_reserve() {
+        let health = Health::new(64 << 20);
+        health.set_free_space(10 << 20);
+        assert!(!health.try_claim(u64::MAX));
+        assert!(health.try_claim(1 << 20) && health.try_claim(1 << 20));
+        assert!(!health.try_claim(1));
+    }
+
+    #[test]
     fn file_fills_with_zeros_without_preallocation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("zeros");

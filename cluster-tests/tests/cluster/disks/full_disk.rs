@@ -40,6 +40,7 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         "SET p:a 1",
         "SET p:b 1",
         "HSET p:hash a 1 b 2",
+        &format!("SET sess:big {}", "x".repeat(60_000)),
     ] {
         assert!(!matches!(run(command), RedisAnswer::Error(_)), "{command}");
     }
@@ -79,6 +80,19 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
             "{command}"
         );
     }
+
+    // Each of these writes shortens the value but adds 60 kB to the log.
+    let rejection = (55_000..60_000).rev().find_map(|length| {
+        match run(&format!("SET sess:big {}", "x".repeat(length))) {
+            RedisAnswer::Error(error) => Some(error),
+            _ => None,
+        }
+    });
+    assert!(
+        rejection.as_ref().is_some_and(|it| it.starts_with("OOM")),
+        "{rejection:?}"
+    );
+    assert_eq!(run("DEL sess:big"), RedisAnswer::Number(1));
     assert_eq!(client.revoke(1, &session).done("a revocation").count, 1);
 }
 

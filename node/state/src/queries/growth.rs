@@ -8,25 +8,35 @@ use crate::State;
 use curfew_model::command::{Command, PlainChange, PlainWrite, StoreSession, StoredWrite};
 use curfew_model::domain::{Timestamp, plain_slot};
 
+/// How a command uses disk space, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DiskUse {
+    /// Adds no application data, and needs only a small log entry.
+    Minimal,
+    /// Replaces a value to delete something from it. This is how `HDEL` reaches the log, and how
+    /// some frameworks log a user out. The log entry contains the entire new value.
+    Rewrite,
+    /// Adds application data.
+    Growth,
+}
+
 impl State {
-    /// Whether applying `command` at `now` would add application data.
-    ///
-    /// A write that shortens an existing value does not add data. This is how `HDEL` reaches the
-    /// log, and how some frameworks log a user out.
+    /// Returns how `command` would use disk space if it were applied at `now`.
     #[must_use]
-    pub fn grows_with(&self, command: &Command, now: Timestamp) -> bool {
+    pub fn disk_use(&self, command: &Command, now: Timestamp) -> DiskUse {
         match command {
             Command::Start(_) | Command::Patch(_) | Command::Extend(_) | Command::PutData(_) => {
-                true
+                DiskUse::Growth
             }
-            Command::StoreSession(store) => self.grows_with_session(store, now),
-            Command::WritePlain(write) => self.grows_with_plain(write, now),
+            Command::StoreSession(store) => self.session_disk_use(store, now),
+            Command::WritePlain(write) => self.plain_disk_use(write, now),
             Command::Transaction(transaction) => {
-                transaction.writes.iter().any(|write| match write {
-                    StoredWrite::Store(store) => self.grows_with_session(store, now),
-                    StoredWrite::Plain(write) => self.grows_with_plain(write, now),
-                    StoredWrite::End(_) | StoredWrite::Renew(_) => false,
-                })
+                let uses = transaction.writes.iter().map(|write| match write {
+                    StoredWrite::Store(store) => self.session_disk_use(store, now),
+                    StoredWrite::Plain(write) => self.plain_disk_use(write, now),
+                    StoredWrite::End(_) | StoredWrite::Renew(_) => DiskUse::Minimal,
+                });
+                uses.max().unwrap_or(DiskUse::Minimal)
             }
 
             // Revocation, expiration, and deletion.
@@ -86,24 +96,36 @@ impl State {
             | Command::NoteApiKeys(_)
             | Command::NoteAccepting(_)
             | Command::NoteProvider(_)
-            | Command::NoteDelivery(_) => false,
+            | Command::NoteDelivery(_) => DiskUse::Minimal,
         }
     }
 
-    fn grows_with_session(&self, store: &StoreSession, now: Timestamp) -> bool {
-        self.active_by_token(&store.token, now)
-            .and_then(|session| self.data(session.rev))
-            .is_none_or(|old| store.data.0.len() >= old.data.0.len())
+    fn session_disk_use(&self, store: &StoreSession, now: Timestamp) -> DiskUse {
+        let Some(session) = self.active_by_token(&store.token, now) else {
+            return DiskUse::Growth;
+        };
+        // A logout can make the value longer, for example by adding a flash message.
+        let is_logout =
+            session.user_id.is_some() && store.user_id.is_none() && !store.facts.is_unreadable;
+        let old = self.data(session.rev);
+        if is_logout || old.is_some_and(|old| store.data.0.len() < old.data.0.len()) {
+            DiskUse::Rewrite
+        } else {
+            DiskUse::Growth
+        }
     }
 
-    fn grows_with_plain(&self, write: &PlainWrite, now: Timestamp) -> bool {
+    fn plain_disk_use(&self, write: &PlainWrite, now: Timestamp) -> DiskUse {
         match &write.change {
-            PlainChange::Set(set) => self
-                .plain_value(&plain_slot(&write.application, &write.token), now)
-                .is_none_or(|old| set.value.0.len() >= old.content.value.0.len()),
-            PlainChange::Add(_) | PlainChange::Import(_) => true,
+            PlainChange::Set(set) => {
+                match self.plain_value(&plain_slot(&write.application, &write.token), now) {
+                    Some(old) if set.value.0.len() < old.content.value.0.len() => DiskUse::Rewrite,
+                    _ => DiskUse::Growth,
+                }
+            }
+            PlainChange::Add(_) | PlainChange::Import(_) => DiskUse::Growth,
             PlainChange::Expire(_) | PlainChange::Delete(()) | PlainChange::DeleteImported(()) => {
-                false
+                DiskUse::Minimal
             }
         }
     }

@@ -5,7 +5,7 @@ mod dropped;
 pub(crate) mod encrypted;
 pub(crate) mod exclusions;
 mod export;
-mod growth;
+pub(crate) mod growth;
 pub(crate) mod keys_read;
 mod read;
 mod room;

@@ -2,6 +2,7 @@
 
 use super::own_keys::{GORILLA, Read};
 use super::transactions::end;
+use crate::DiskUse::{Growth, Minimal, Rewrite};
 use crate::tests::*;
 use curfew_model::command::{
     AddToCounter, AskedLifetime, PlainChange, PlainWrite, RenewStoredSession, SetPlain,
@@ -37,6 +38,12 @@ fn write_grows_the_state_unless_it_deletes_renews_or_shortens() {
     world.set_plain(3, AskedLifetime::Any(()));
     let store =
         |key, data| StoredWrite::Store(world.put_of(GORILLA, Read::default(), key, "ada", data));
+    let without_user = |is_unreadable| {
+        let mut put = world.put_of(GORILLA, Read::default(), 1, "ada", "you are logged out");
+        put.user_id = None;
+        put.facts.is_unreadable = is_unreadable;
+        StoredWrite::Store(put)
+    };
     let increment = PlainChange::Add(AddToCounter {
         amount: 1,
         first_ttl_ms: None,
@@ -45,29 +52,31 @@ fn write_grows_the_state_unless_it_deletes_renews_or_shortens() {
         rev: 1,
         ttl_ms: Some(DAY),
     });
-    let grows = |command: &Command| world.state.grows_with(command, world.now);
+    let disk_use = |command: &Command| world.state.disk_use(command, world.now);
 
     for (write, expected) in [
-        (store(9, "new"), true),
-        (store(1, "longer value"), true),
-        (store(1, "other"), true),
-        (store(2, "gone"), true),
-        (plain(9, set("")), true),
-        (plain(3, set("longer")), true),
-        (plain(3, increment), true),
-        (store(1, "less"), false),
-        (plain(3, set("")), false),
-        (plain(3, PlainChange::Delete(())), false),
-        (plain(3, PlainChange::Expire(Some(1))), false),
-        (end(1), false),
-        (renew, false),
+        (store(9, "new"), Growth),
+        (store(1, "longer value"), Growth),
+        (store(1, "other"), Growth),
+        (store(2, "gone"), Growth),
+        (plain(9, set("")), Growth),
+        (plain(3, set("longer")), Growth),
+        (plain(3, increment), Growth),
+        (without_user(true), Growth),
+        (without_user(false), Rewrite),
+        (store(1, "less"), Rewrite),
+        (plain(3, set("")), Rewrite),
+        (plain(3, PlainChange::Delete(())), Minimal),
+        (plain(3, PlainChange::Expire(Some(1))), Minimal),
+        (end(1), Minimal),
+        (renew, Minimal),
     ] {
         let transaction = Command::Transaction(Transaction {
             read: Vec::new(),
             writes: vec![end(1), write.clone()],
         });
-        assert_eq!(grows(&transaction), expected, "{transaction:?}");
-        assert_eq!(grows(&write.clone().into()), expected, "{write:?}");
+        assert_eq!(disk_use(&transaction), expected, "{transaction:?}");
+        assert_eq!(disk_use(&write.clone().into()), expected, "{write:?}");
     }
-    assert!(!grows(&revoke(Selector::Token(token(1)))));
+    assert_eq!(disk_use(&revoke(Selector::Token(token(1)))), Minimal);
 }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
+use curfew_state::DiskUse;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::WriteResult;
@@ -343,9 +344,15 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 
 /// Whether the leader must reject the request while its disk is full.
 fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
-    codec::decode::<Request>(body).map_or(true, |request| {
-        local.view.read().grows_with(&request.command, now)
-    })
+    let Ok(request) = codec::decode::<Request>(body) else {
+        return true;
+    };
+    let disk_use = local.view.read().disk_use(&request.command, now);
+    match disk_use {
+        DiskUse::Minimal => false,
+        DiskUse::Rewrite => !local.store.health.try_claim(body.len() as u64),
+        DiskUse::Growth => true,
+    }
 }
 
 /// Whether the request must wait until the leader knows the time. With the time from before an outage, a
