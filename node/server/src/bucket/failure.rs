@@ -17,6 +17,11 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
         (Some("ExpiredToken"), _) => {
             format!("the credentials for {address} have expired: replace them{in_brackets}")
         }
+        (Some("InvalidObjectState"), _) => {
+            format!(
+                "{address} is archived: restore it to a storage class that can be read{in_brackets}"
+            )
+        }
         (_, NotFound { .. }) => format!(
             "{address} does not exist: check its name, and whether the bucket exists{in_brackets}"
         ),
@@ -102,6 +107,7 @@ mod tests {
                 "SignatureDoesNotMatch",
                 "the credentials do not give access",
             ),
+            ("403 Forbidden", "InvalidObjectState", "is archived"),
             ("400 Bad Request", "ExpiredToken", "have expired"),
             (
                 "501 Not Implemented",

@@ -278,24 +278,28 @@ impl BackupDirectory {
 
     /// Deletes all but the last `keep` readable files. A file with an unreadable header may belong
     /// to another cluster, so it is reported instead of deleted. Continues after an error, and
-    /// returns the first one.
+    /// reports all of them together.
     fn remove_all_but(&self, keep: usize, candidates: &[Candidate]) -> io::Result<()> {
         let mut readable = 0;
-        let results = candidates.iter().rev().map(|(file, header)| {
+        let mut errors = Vec::new();
+        for (file, header) in candidates.iter().rev() {
             if let Err(error) = header {
-                return Err(io::Error::other(format!(
-                    "{} was kept because its owner is unknown; delete it manually if it is no \
-                     longer needed. The file {error}",
+                errors.push(io::Error::other(format!(
+                    "{} was kept because its owner is unknown. The file {error}",
                     file.path.display()
                 )));
+                continue;
             }
             readable += 1;
             if readable > keep {
-                self.files.remove(&file.path)?;
+                errors.extend(self.files.remove(&file.path).err());
             }
-            Ok(())
-        });
-        results.fold(Ok(()), io::Result::and)
+        }
+        let Some(first) = errors.first() else {
+            return Ok(());
+        };
+        let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        Err(io::Error::new(first.kind(), messages.join("; ")))
     }
 }
 
