@@ -14,6 +14,7 @@ use curfew_http::types::{
     AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
     RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
 };
+use curfew_model::domain::ROOT_KEY_NAME;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::HashMap;
@@ -261,7 +262,7 @@ fn show_revoked(
     }
     if let Some(user_id) = args.which.user.as_deref().filter(|_| ended.revoked == 0) {
         note_escape(console, user_id);
-        console.note("if the user is logged in, Curfew has a different user ID for the session, or none: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
+        console.note("if the user is still logged in, the session may have a different user ID or no user ID: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
     }
     let number = sessions(ended);
     if args.dry_run {
@@ -282,19 +283,28 @@ fn show_revoked(
         "{number} revoked at position {position}{took}{hint}"
     ))?;
     show_applications(console, ended)?;
-    if ended.applications.as_ref().is_some_and(|it| !it.is_empty()) {
+    if has_applications(ended) {
         console.note("if the application uses \"remember me\" cookies, revoke them in the application too, because they create a new session");
     }
     confirmed::show(console, ended.confirmed.as_ref())
 }
 
-/// Says in which applications the sessions of a user were, and where Curfew may not see some.
+/// Whether any revoked session belongs to an application, rather than to the root API key.
+fn has_applications(ended: &SessionsEnded) -> bool {
+    let mut names = ended.applications.iter().flatten().map(|(name, _)| name);
+    names.any(|name| name != ROOT_KEY_NAME)
+}
+
+/// Prints the number of revoked sessions in each application, and warns about applications in which
+/// Curfew can't identify users.
 fn show_applications(console: &mut Console<'_>, ended: &SessionsEnded) -> Result<(), CliError> {
     let Some(applications) = &ended.applications else {
         return Ok(());
     };
-    for (name, count) in applications {
-        console.print(&format!("  {count} in {}", show::clean(name)))?;
+    if has_applications(ended) {
+        for (name, count) in applications {
+            console.print(&format!("  {count} in {}", show::clean(name)))?;
+        }
     }
     match ended.revoked.saturating_sub(applications.values().sum()) {
         0 => {}

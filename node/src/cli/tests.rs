@@ -750,7 +750,7 @@ fn cluster_status_fits_on_a_screen() {
     assert_eq!(ran.code, 0, "{ran:?}");
     for needle in [
         "leader         node 1 at 127.0.0.1:7410",
-        "2 (follower, fresh, 12 ms)",
+        "2 (follower, fresh, staleness 12 ms)",
         "4710 of 4711",
         "0 of 2 voters",
         "does not report findings",

@@ -48,7 +48,8 @@ fn commands_lead_from_unseen_users_to_a_logout() {
         );
     }
     let shown = run("applications fields shop");
-    assert!(!shown.contains("ann"), "{shown}");
+    let mut words = shown.split(|it: char| !it.is_alphanumeric());
+    assert!(!words.any(|word| word == "ann"), "{shown}");
     let proposed = shown
         .lines()
         .find_map(|line| line.trim().strip_prefix("curfew "));

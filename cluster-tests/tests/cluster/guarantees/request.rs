@@ -2,7 +2,7 @@
 
 use cluster_tests::http::HttpAnswer;
 use serde_json::Value;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io;
 use std::net::TcpStream;
 use test_support::DEADLINE;
 use test_support::http::HttpConnection;

@@ -42,7 +42,7 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
             "that exceeded the size limit",
             "Raise the limit with `curfew policy set session_data_max_bytes=N`, or store less data in each session.".to_owned(),
         ),
-        RefusalKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error.".to_owned()),
+        RefusalKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error, or free up space if the disk is full.".to_owned()),
         RefusalKind::OldKey => (
             "that saved a login under the key of an ended session",
             format!("If the application keeps the same session ID at login, these users either can't log in or stay logged in without a session that can be revoked. Generate a new ID at each login, or run `curfew applications fields {name} --new-key-at-login=false`."),

@@ -229,9 +229,7 @@ fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
             "  next: `curfew cluster invite --uses 2` here, then `curfew join` on two more machines\n"
         }
         2 => "  next: `curfew join` on a third machine\n",
-        _ => {
-            "  next: to connect an application, run `curfew applications add shop > shop.env` with the root API key\n"
-        }
+        _ => "  next: to connect an application, run `curfew applications add shop > shop.env`\n",
     }
 }
 

@@ -157,7 +157,7 @@ fn status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), Cli
 fn headline(status: &ClusterShape) -> String {
     let node = &status.node;
     let freshness = if node.fresh {
-        format!("fresh, {} ms", word(&node.staleness_ms))
+        format!("fresh, staleness {} ms", word(&node.staleness_ms))
     } else {
         "not fresh".to_owned()
     };
@@ -186,16 +186,16 @@ fn headline(status: &ClusterShape) -> String {
         ("position", word(&status.position)),
         ("leader", leader),
         ("term", word(&status.term)),
-        ("may fail", may_fail(status)),
-        ("asked node", asked),
+        ("failure tolerance", failure_tolerance(status)),
+        ("queried node", asked),
         ("applied index", format!("{applied} of {committed}")),
         ("version", word(&node.version)),
     ];
     show::text(&show::named_values(facts))
 }
 
-/// How many more machines may fail.
-fn may_fail(status: &ClusterShape) -> String {
+/// Describes how many more voters the cluster can lose.
+fn failure_tolerance(status: &ClusterShape) -> String {
     let Some(tolerance) = status.failure_tolerance else {
         return "unknown".to_owned();
     };

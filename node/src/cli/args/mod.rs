@@ -313,26 +313,29 @@ pub(super) struct PlanArgs {
     pub(super) yes: bool,
 }
 
+/// The heading under which `--help` lists the flags of [`TargetArgs`].
+const CONNECTION: &str = "Connection options";
+
 /// The flags that select a node and the credentials to use with it.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TargetArgs {
     /// URL of a node's api listener. `revocations follow` accepts several and fails over between
     /// them [default: CURFEW_URL, or the local node]
-    #[arg(long, global = true, value_name = "URL")]
+    #[arg(long, global = true, help_heading = CONNECTION, value_name = "URL")]
     pub(super) url: Vec<String>,
     /// URL of a node's admin listener [default: CURFEW_ADMIN_URL, or the local node]
-    #[arg(long, global = true, value_name = "URL")]
+    #[arg(long, global = true, help_heading = CONNECTION, value_name = "URL")]
     pub(super) admin_url: Option<String>,
     /// File containing the API key [default: CURFEW_API_KEY, or the local node's root API key]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the
     /// system trust store]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
     pub(super) ca_file: Option<PathBuf>,
     /// Configuration file of the local node, used to find its addresses [default: CURFEW_CONFIG, or
     /// /etc/curfew/curfew.toml if it exists]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Print the raw JSON response, and print errors as JSON on standard error
     #[arg(long, global = true)]
@@ -1022,7 +1025,7 @@ pub(crate) struct FieldsArgs {
     /// Path of the browser's IP address
     #[arg(long, value_name = "PATH")]
     pub(super) address: Vec<String>,
-    /// Remove any paths that this command doesn't set
+    /// Remove all paths except those given in this command
     #[arg(long)]
     pub(super) clear: bool,
     #[command(flatten)]

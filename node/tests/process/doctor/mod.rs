@@ -303,7 +303,8 @@ fn node_with_expired_certificate_is_not_ready() {
     let said = String::from_utf8_lossy(&health.stderr);
     assert_eq!(health.status.code(), Some(1), "{said}");
     assert!(
-        said.contains("not ready: certificate\n") && said.contains("of api expired at 2020-01-01"),
+        said.contains("not ready: certificate\n")
+            && said.contains("api certificate expired at 2020-01-01"),
         "{said}"
     );
     assert_eq!(
