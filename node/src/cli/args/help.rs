@@ -157,15 +157,31 @@ fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
 fn grouped_list(root: &Command) -> String {
     let mut commands: Vec<&Command> = root.get_subcommands().collect();
     commands.sort_by_key(|command| position(command));
-    let names = commands.iter().map(|command| command.get_name().len());
-    let width = names.max().unwrap_or_default();
     let mut sections: Vec<String> = GROUPS.iter().map(|group| format!("{}:", group.0)).collect();
-    for command in commands {
-        let (name, (group, _)) = (command.get_name(), position(command));
-        let summary = command.get_about().cloned().unwrap_or_default();
-        sections[group].push_str(&format!("\n  {name:width$}  {summary}"));
+    let mut group = 0;
+    for line in flat_list(&commands).lines() {
+        // An entry is indented by two spaces, and its continuation lines by more.
+        let name = line.strip_prefix("  ").and_then(|it| it.split(' ').next());
+        if let Some(command) = commands.iter().find(|it| Some(it.get_name()) == name) {
+            group = position(command).0;
+        }
+        if !line.trim().is_empty() {
+            sections[group].push_str(&format!("\n{line}"));
+        }
     }
     sections.join("\n\n")
+}
+
+/// Renders the commands and their summaries in order, aligned and wrapped by clap.
+fn flat_list(commands: &[&Command]) -> String {
+    let ordered = commands.iter().enumerate();
+    let ordered = ordered.map(|(index, &command)| command.clone().display_order(index));
+    let mut list = Command::new("curfew")
+        .subcommands(ordered)
+        .disable_help_subcommand(true)
+        .max_term_width(WIDTH_MAX)
+        .help_template("{subcommands}");
+    list.render_help().to_string()
 }
 
 /// Returns the index of a command's group, and its index within that group.
