@@ -749,7 +749,7 @@ fn cluster_status_fits_on_a_screen() {
     let ran = KeyFileDir::new().run(&url, &["cluster", "status"], "");
     assert_eq!(ran.code, 0, "{ran:?}");
     for needle in [
-        "leader         node 1 at 127.0.0.1:7410",
+        "leader             node 1 at 127.0.0.1:7410",
         "2 (follower, fresh, staleness 12 ms)",
         "4710 of 4711",
         "0 of 2 voters",
@@ -838,7 +838,7 @@ fn watched_status_survives_a_failed_request() {
         scope.spawn(|| {
             let (out, err) = watch(false, 1, &[]);
             assert!(
-                out.contains("Z\ncluster        7f3ac210\n") && !out.contains('\x1b'),
+                out.contains("Z\ncluster            7f3ac210\n") && !out.contains('\x1b'),
                 "{out:?}"
             );
             assert!(
