@@ -5,7 +5,8 @@
 
 use toml_edit::DocumentMut;
 
-/// `max_staleness_ms` with relaxed timers. It must exceed the duration of a failover.
+/// `max_staleness_ms` with relaxed timers. It exceeds the duration of a failover by 500 ms. Without
+/// that margin, a busy machine's round trips would raise the finding `leader_change_too_slow`.
 pub const MAX_STALENESS_MS: u64 = 4_000;
 /// The default `max_staleness_ms` in production.
 pub const PRODUCTION_STALENESS_MS: u64 = 2_000;
@@ -13,7 +14,7 @@ pub const PRODUCTION_STALENESS_MS: u64 = 2_000;
 pub(super) fn relaxed() -> String {
     format!(
         "[raft]\nheartbeat_ms = 250\nrefresh_interval_ms = 250\n\
-         election_min_ms = 1200\nelection_max_ms = 1700\n\
+         election_min_ms = 1200\nelection_max_ms = 1450\n\
          [policy]\nmax_staleness_ms = {MAX_STALENESS_MS}\n"
     )
 }
