@@ -190,6 +190,10 @@ impl Health {
         self.free_space() >= FLOOR_BYTES
     }
 
+    pub fn try_claim(&self, bytes: u64) -> bool {
+        self.free_space() >= bytes
+    }
+
     pub fn snapshot_room(&self) -> u64 {
         SNAPSHOT_BYTES
     }
