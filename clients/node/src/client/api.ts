@@ -30,7 +30,7 @@ export interface components {
          * @description A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
          */
         At: string;
-        /** @description The credential to validate, along with optional requirements. Send either `session_token` or `session_jwt`. */
+        /** @description The credential to validate: either `session_token` or `session_jwt`. */
         AuthenticateRequest: {
             /** @description The default is `local`. */
             consistency?: components["schemas"]["Consistency"] | null;

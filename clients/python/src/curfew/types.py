@@ -96,8 +96,7 @@ AcrName = Literal["aal1", "aal2", "aal3"]
 
 
 class AuthenticateRequest(TypedDict):
-    """The credential to validate, along with optional requirements. Send either `session_token` or
-    `session_jwt`."""
+    """The credential to validate: either `session_token` or `session_jwt`."""
 
     consistency: NotRequired[Consistency | None]
     """The default is `local`."""

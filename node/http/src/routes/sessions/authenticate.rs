@@ -89,8 +89,7 @@ fn ok(body: Bytes) -> HttpResponse {
         .body(body)
 }
 
-/// The credential to validate, along with optional requirements. Send either `session_token` or
-/// `session_jwt`.
+/// The credential to validate: either `session_token` or `session_jwt`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticateRequest {

@@ -285,7 +285,7 @@ impl BackupDirectory {
         for (file, header) in candidates.iter().rev() {
             if let Err(error) = header {
                 errors.push(io::Error::other(format!(
-                    "{} was kept because its owner is unknown. The file {error}",
+                    "{} was kept because its cluster is unknown. The file {error}",
                     file.path.display()
                 )));
                 continue;
