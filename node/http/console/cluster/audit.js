@@ -111,7 +111,7 @@ const row = (entry) => [
   ],
   [named(entry.key_name), h('small', { class: 'cut', title: entry.client }, entry.client)],
   entry.status < 400
-    ? h('span', { class: 'quiet whole', title: `HTTP ${entry.status}` }, 'Succeeded')
+    ? h('span', { class: 'quiet whole', title: `HTTP ${entry.status}` }, 'OK')
     : [badge('bad', entry.status < 499 ? 'Rejected' : 'Failed'), h('small', {}, `${entry.status} ${entry.code ?? ''}`)],
   ago(entry.at),
 ];
