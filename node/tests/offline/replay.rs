@@ -2,9 +2,10 @@
 //! snapshots and clocks do. A session that has ended never becomes active again.
 
 mod api_keys;
+mod commands;
 mod invitations;
 mod keys;
-mod log;
+pub(crate) mod log;
 mod model;
 
 use curfew_model::command::{Command, Event, Selector, UserSelector};
@@ -12,7 +13,7 @@ use curfew_model::domain::{
     Cause, LogIndex, RevocationEntry, SecretHash, Session, SessionStatus, Timestamp,
 };
 use curfew_state::{Loader, State, digest_of};
-use log::{ReplayEntry, SCOPES, apply, logs, name, replay, user_id};
+use log::{ReplayEntry, SCOPES, apply, logs, modeled_logs, name, replay, user_id};
 use model::Model;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -22,13 +23,18 @@ use std::sync::Arc;
 const LOG_MAX: usize = 120;
 
 /// 64 logs for each property, or as many as the variable `PROPTEST_CASES` says.
-fn some_cases() -> ProptestConfig {
+pub(crate) fn some_cases() -> ProptestConfig {
     let asked = std::env::var_os("PROPTEST_CASES").is_some();
     let default = ProptestConfig::default();
     ProptestConfig {
         cases: if asked { default.cases } else { 64 },
         ..default
     }
+}
+
+/// The modeled logs have fewer kinds of commands, so their commands interact more often.
+fn mixed_logs() -> impl Strategy<Value = Vec<ReplayEntry>> {
+    prop_oneof![modeled_logs(LOG_MAX), logs(LOG_MAX)]
 }
 
 fn rows(state: &State) -> BTreeMap<Vec<u8>, Vec<u8>> {
@@ -86,12 +92,12 @@ proptest! {
     #![proptest_config(some_cases())]
 
     #[test]
-    fn same_log_gives_the_same_state(log in logs(LOG_MAX)) {
+    fn same_log_gives_the_same_state(log in mixed_logs()) {
         assert_same(&replay(&log), &replay(&log));
     }
 
     #[test]
-    fn restarts_and_snapshots_anywhere_change_nothing(log in logs(LOG_MAX), cuts in prop::collection::vec(any::<Index>(), 1..6)) {
+    fn restarts_and_snapshots_anywhere_change_nothing(log in mixed_logs(), cuts in prop::collection::vec(any::<Index>(), 1..6)) {
         let cuts: BTreeSet<usize> = cuts.iter().map(|cut| cut.index(log.len())).collect();
         let (mut steady, mut restarted) = (State::default(), State::default());
         for (at, entry) in log.iter().enumerate() {
@@ -102,10 +108,11 @@ proptest! {
             prop_assert_eq!(steady.digest(), restarted.digest());
         }
         assert_same(&steady, &restarted);
+        steady.assert_consistent();
     }
 
     #[test]
-    fn changed_rows_add_up_to_the_state(log in logs(LOG_MAX)) {
+    fn changed_rows_add_up_to_the_state(log in mixed_logs()) {
         let mut state = State::default();
         let mut stored = BTreeMap::new();
         for entry in &log {
@@ -122,23 +129,23 @@ proptest! {
     }
 
     #[test]
-    fn ended_session_never_becomes_active_again(log in logs(LOG_MAX)) {
+    fn ended_session_never_becomes_active_again(log in mixed_logs()) {
         let mut state = State::default();
         let mut graveyard = Graveyard::default();
         for entry in &log {
-            let before = state.last_at();
+            let before = (state.recoveries(), state.last_at());
             apply(&mut state, entry);
-            prop_assert!(state.last_at() >= before, "cluster time went back");
+            prop_assert!((state.recoveries(), state.last_at()) >= before, "cluster time went back");
             graveyard.visit(&state);
         }
     }
 
     #[test]
-    fn feed_retains_every_revocation_until_it_expires(log in logs(LOG_MAX)) {
+    fn feed_retains_every_revocation_until_it_expires(log in mixed_logs()) {
         let mut state = State::default();
         let mut reported: Vec<Arc<RevocationEntry>> = Vec::new();
         for entry in &log {
-            let floor = state.revocations_floor();
+            let (floor, recoveries) = (state.revocations_floor(), state.recoveries());
             for event in apply(&mut state, entry).map(|it| it.events).unwrap_or_default() {
                 if let Event::Revoked(revoked) = event {
                     prop_assert_eq!((revoked.index, revoked.at), (entry.index, state.last_at()));
@@ -148,14 +155,16 @@ proptest! {
             }
             prop_assert!(state.revocations_floor() >= floor);
             for gone in reported.extract_if(.., |it| it.index <= state.revocations_floor()) {
-                prop_assert!(gone.until < state.last_at(), "a revocation was forgotten early");
+                // A clock recovery withdraws every signing key and restarts the feed.
+                prop_assert!(gone.until < state.last_at() || state.recoveries() > recoveries, "a revocation was forgotten early");
             }
-            prop_assert_eq!(&state.revocations_after(0, LogIndex::MAX, usize::MAX), &reported);
+            let after = if state.recoveries() > 0 { state.revocations_floor() } else { 0 };
+            prop_assert_eq!(&state.revocations_after(after, LogIndex::MAX, usize::MAX), &reported);
         }
     }
 
     #[test]
-    fn state_agrees_with_the_simple_model(log in logs(LOG_MAX)) {
+    fn state_agrees_with_the_simple_model(log in modeled_logs(LOG_MAX)) {
         let (mut state, mut model) = (State::default(), Model::default());
         for entry in &log {
             let outcome = apply(&mut state, entry).map(|it| it.outcome);
@@ -286,14 +295,27 @@ fn compare(state: &State, model: &Model) {
 struct Graveyard {
     alive: BTreeSet<LogIndex>,
     dead: BTreeMap<LogIndex, SessionStatus>,
+    /// The number of clock recoveries, and the index of the last compromise recovery.
+    recoveries: (u16, Option<LogIndex>),
 }
 
 impl Graveyard {
     fn visit(&mut self, state: &State) {
         let now = state.last_at();
+        let recoveries = (
+            state.recoveries(),
+            state.stolen_ended().map(|ended| ended.index),
+        );
+        let is_recovery = std::mem::replace(&mut self.recoveries, recoveries) != recoveries;
         for rev in 1..=state.last_applied() {
             let session = state.session_by_rev(rev);
-            // An anonymous session may be evicted.
+            // An anonymous session may be evicted, and reindexing can make a session anonymous.
+            if session
+                .as_ref()
+                .is_some_and(|session| session.user_id.is_none())
+            {
+                self.alive.remove(&rev);
+            }
             let session = session.filter(|session| session.user_id.is_some());
             let status = session.map(|session| state.session_status(&session, now));
             match (status, self.dead.get(&rev)) {
@@ -302,6 +324,10 @@ impl Graveyard {
                 }
                 (Some(SessionStatus::Active), None) => {
                     self.alive.insert(rev);
+                }
+                // A recovery can replace an ending that has not been written to the record yet.
+                (Some(ended), Some(_)) if is_recovery => {
+                    self.dead.insert(rev, ended);
                 }
                 (Some(ended), Some(before)) => assert_eq!(
                     moment_and_kind(&ended),
@@ -337,7 +363,7 @@ fn moment_and_kind(status: &SessionStatus) -> String {
 /// Checks the generator of logs. The properties above prove little if it misses some kinds of rows
 /// or commands.
 #[test]
-fn generated_logs_reach_the_expected_rows_and_commands() {
+fn modeled_logs_reach_the_expected_rows_and_commands() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let (mut tags, mut commands) = (BTreeSet::new(), BTreeSet::new());
@@ -347,7 +373,7 @@ fn generated_logs_reach_the_expected_rows_and_commands() {
         if nth >= 40 && ended_with_actor.len() >= 5 {
             break;
         }
-        let log: Vec<ReplayEntry> = logs(LOG_MAX)
+        let log: Vec<ReplayEntry> = modeled_logs(LOG_MAX)
             .new_tree(&mut runner)
             .expect("a log can be made")
             .current();
@@ -386,6 +412,52 @@ fn generated_logs_reach_the_expected_rows_and_commands() {
         tags.into_iter().collect::<Vec<_>>(),
         (1..=15).collect::<Vec<_>>()
     );
+}
+
+#[test]
+fn every_command_is_generated_and_takes_effect() {
+    use proptest::strategy::ValueTree;
+    /// Outcomes, cluster time, the floor, idempotency keys, and write sequence IDs, which any entry
+    /// can change.
+    const BOOKKEEPING_TAGS: [u8; 5] = [8, 10, 11, IDEMPOTENCY_TAG, 35];
+    const IDEMPOTENCY_TAG: u8 = 13;
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let mut counts: BTreeMap<_, _> = commands::NAMES.iter().map(|name| (*name, (0, 0))).collect();
+    let mut unwritten_tags: BTreeSet<u8> = (1..=37).collect();
+    let logs = logs(LOG_MAX);
+    let is_rare = |(generated, effective): (u32, u32)| effective < 3 || effective * 10 < generated;
+    for _ in 0..500 {
+        if unwritten_tags.is_empty() && !counts.values().copied().any(is_rare) {
+            break;
+        }
+        let (mut state, mut stored) = (State::default(), BTreeMap::new());
+        for entry in logs.new_tree(&mut runner).expect("a log").current() {
+            let (Some(applied), Some(request)) = (apply(&mut state, &entry), &entry.request) else {
+                continue;
+            };
+            let mut has_effect = false;
+            for row in applied.rows {
+                let (tag, value) = (row.key[0], row.value.map(|value| value.to_vec()));
+                let is_effect = match request.command {
+                    Command::Note(_) => tag == IDEMPOTENCY_TAG && value.is_some(),
+                    _ => !BOOKKEEPING_TAGS.contains(&tag),
+                };
+                let old = stored.insert(row.key, value.clone()).flatten();
+                has_effect |= is_effect && old != value;
+                unwritten_tags.remove(&tag);
+            }
+            let (generated, effective) =
+                counts.entry(commands::name(&request.command)).or_default();
+            *generated += 1;
+            *effective += u32::from(has_effect);
+        }
+    }
+    counts.retain(|_, count| is_rare(*count));
+    assert!(
+        counts.is_empty(),
+        "rarely effective (generated, effective): {counts:?}"
+    );
+    assert!(unwritten_tags.is_empty(), "no rows: {unwritten_tags:?}");
 }
 
 /// Whether a user acted as another in this session, and it ended with the actor's own session.

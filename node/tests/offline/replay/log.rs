@@ -1,13 +1,16 @@
 //! Logs for the replay tests. They have few users, ids and tokens, so that commands collide, and
 //! timestamps that no correct clock would give.
 
+pub(crate) use super::commands::user_id;
+use super::commands::{Generator, Kind, kinds};
 use super::keys::{first_keyring, key};
-use curfew_model::codec::NEWEST_LEVEL;
+use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, SEQUENCE_IDS_LEVEL, level_of};
 use curfew_model::command::{
     Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings, Init,
     NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode, RetireSigningKeys, Revoke,
     RevokeApiKey, RewrapSigningKeys, RotateApiKey, RotateSigningKey, Selector, SessionVersion,
     SetPolicy, Start, StartActor, Touch, UseInvitation, UserSelector, WithdrawSigningKey,
+    WriteSequenceId,
 };
 use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Policy,
@@ -22,15 +25,15 @@ use std::sync::Arc;
 
 /// One log entry. Without a request, it is a blank entry of Raft.
 #[derive(Clone, Debug)]
-pub(super) struct ReplayEntry {
-    pub(super) index: LogIndex,
+pub(crate) struct ReplayEntry {
+    pub(crate) index: LogIndex,
     /// The leader's timestamp, which may be earlier than that of an earlier entry.
-    pub(super) at: Timestamp,
-    pub(super) request: Option<Request>,
+    pub(crate) at: Timestamp,
+    pub(crate) request: Option<Request>,
 }
 
 /// Applies one entry and returns the result.
-pub(super) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::Applied> {
+pub(crate) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::Applied> {
     match &entry.request {
         Some(request) => Some(state.apply(entry.index, entry.at, request.clone())),
         None => {
@@ -41,7 +44,7 @@ pub(super) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_sta
 }
 
 /// The state after all these entries.
-pub(super) fn replay(entries: &[ReplayEntry]) -> State {
+pub(crate) fn replay(entries: &[ReplayEntry]) -> State {
     let mut state = State::default();
     for entry in entries {
         apply(&mut state, entry);
@@ -49,15 +52,40 @@ pub(super) fn replay(entries: &[ReplayEntry]) -> State {
     state
 }
 
-/// Logs with fewer than `max` entries after the first command.
-pub(super) fn logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
-    (policies(), vec((stamps(), recipes()), 1..max)).prop_map(|(policy, steps)| {
-        let mut scribe = Scribe::new(policy);
-        for (stamp, recipe) in steps {
-            scribe.write(stamp, &recipe);
-        }
-        scribe.entries
+/// Logs that can contain every command, with fewer than `max` steps after the first command. Most
+/// steps are one entry, but a rare provider logout takes about 250. The format level is raised
+/// before any entry that requires it, and `RecoverClock` sets cluster time back.
+pub(crate) fn logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
+    let levels = prop_oneof![
+        Just(1),
+        LAST_UNRECORDED_LEVEL + 1..=NEWEST_LEVEL,
+        Just(NEWEST_LEVEL)
+    ];
+    // Time rarely jumps, so that sessions last long enough for several commands to act on them.
+    let stamps = prop_oneof![3 => 0i64..1_000, 1 => stamps()];
+    let generated = (kinds(), any::<u64>().no_shrink(), any::<bool>()).prop_map(
+        |(kind, seed, has_sequence_id)| Recipe::Generated {
+            kind,
+            seed,
+            has_sequence_id,
+        },
+    );
+    let steps = vec(
+        (stamps, prop_oneof![2 => recipes(), 3 => generated]),
+        1..max,
+    );
+    (policies(), levels, steps).prop_map(|(policy, level, steps)| {
+        let mut scribe = Scribe::new(policy, level);
+        scribe.raises_level = true;
+        scribe.write_all(steps)
     })
+}
+
+/// Logs of the commands that the simple model covers, with fewer than `max` entries after the first
+/// command.
+pub(crate) fn modeled_logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
+    (policies(), vec((stamps(), recipes()), 1..max))
+        .prop_map(|(policy, steps)| Scribe::new(policy, 1).write_all(steps))
 }
 
 fn policies() -> impl Strategy<Value = Policy> {
@@ -231,6 +259,12 @@ enum Recipe {
     },
     InitAgain,
     RaiseLevel,
+    /// A step from [`Generator`].
+    Generated {
+        kind: Kind,
+        seed: u64,
+        has_sequence_id: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -249,12 +283,12 @@ enum InvitationVerb {
 }
 
 /// How many different idempotency keys there are.
-pub(super) const SCOPES: u8 = 8;
+pub(crate) const SCOPES: u8 = 8;
 
 /// An idempotency key and a body hash. Both have few possible values so that they collide. The hash
 /// is independent of the command, so a retry often carries a different command from the first
 /// write.
-pub(super) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
+pub(crate) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
     let sealed = SealedSecret {
         secret_id: [1; 8],
         nonce: [2; 12],
@@ -326,10 +360,12 @@ struct Scribe {
     entries: Vec<ReplayEntry>,
     due: Vec<(LogIndex, Timestamp)>,
     policy: Policy,
+    /// Whether to raise the format level before an entry that requires a higher one.
+    raises_level: bool,
 }
 
 impl Scribe {
-    fn new(policy: Policy) -> Self {
+    fn new(policy: Policy, format_level: u32) -> Self {
         let entries = vec![ReplayEntry {
             index: 1,
             at: Timestamp(0),
@@ -340,14 +376,38 @@ impl Scribe {
             entries,
             due: Vec::new(),
             policy: policy.clone(),
+            raises_level: false,
         };
         scribe.state.skip(1);
-        scribe.append(Timestamp(1_000_000), Some(Command::Init(init(policy))));
+        let init = Init {
+            format_level,
+            ..init(policy)
+        };
+        scribe.append(Timestamp(1_000_000), Some(Command::Init(init)));
         scribe
+    }
+
+    fn write_all(mut self, steps: Vec<(i64, Recipe)>) -> Vec<ReplayEntry> {
+        for (stamp, recipe) in steps {
+            self.write(stamp, &recipe);
+        }
+        self.entries
     }
 
     fn write(&mut self, stamp: i64, recipe: &Recipe) {
         let at = Timestamp(self.state.last_at().0.saturating_add_signed(stamp));
+        if let Recipe::Generated {
+            kind,
+            seed,
+            has_sequence_id,
+        } = *recipe
+        {
+            let generator = Generator::new(&self.state, at.max(self.state.last_at()), seed);
+            for command in generator.commands(kind).unwrap_or_default() {
+                self.append_generated(at, command, has_sequence_id);
+            }
+            return;
+        }
         if let Recipe::Again { pick } = recipe {
             let sent: Vec<&Request> = self
                 .entries
@@ -382,7 +442,39 @@ impl Scribe {
         self.append(at, command);
     }
 
+    fn append_generated(&mut self, at: Timestamp, command: Command, has_sequence_id: bool) {
+        self.raise_level_for(at, &command);
+        let index = self.state.last_applied();
+        let has_sequence_id = has_sequence_id && self.state.has_level(SEQUENCE_IDS_LEVEL);
+        // The only effect of a note is the record of its idempotency key.
+        let is_note = matches!(command, Command::Note(_));
+        let request = Request {
+            id: CommandId(u128::from(index).to_be_bytes()),
+            drawn_at: self.state.last_at().max(at),
+            command,
+            idempotency: is_note.then(|| name(index as u8 % SCOPES, 0, index)),
+            sequence_id: has_sequence_id.then_some(WriteSequenceId {
+                proposer: index % 3,
+                number: index,
+                oldest_open: index.saturating_sub(10),
+            }),
+        };
+        self.push(at, Some(request));
+    }
+
+    fn raise_level_for(&mut self, at: Timestamp, command: &Command) {
+        let level = level_of(command);
+        if level > LAST_UNRECORDED_LEVEL && !self.state.has_level(level) {
+            self.append(at, Some(Command::RaiseLevel(level)));
+        }
+    }
+
     fn append(&mut self, at: Timestamp, command: Option<Command>) {
+        if self.raises_level
+            && let Some(command) = &command
+        {
+            self.raise_level_for(at, command);
+        }
         let id = CommandId(u128::from(self.state.last_applied()).to_be_bytes());
         let drawn_at = self.state.last_at().max(at);
         self.push(
@@ -443,7 +535,10 @@ impl Scribe {
     fn command(&mut self, now: Timestamp, recipe: &Recipe) -> Option<Command> {
         let by = "root".to_owned();
         Some(match recipe {
-            Recipe::Blank | Recipe::Again { .. } | Recipe::Keyed { .. } => return None,
+            Recipe::Blank
+            | Recipe::Again { .. }
+            | Recipe::Keyed { .. }
+            | Recipe::Generated { .. } => return None,
             Recipe::Start {
                 user,
                 id,
@@ -724,10 +819,6 @@ fn api_key(now: Timestamp, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Comma
             used: vec![(id, Timestamp(now.0.saturating_sub(ms)))],
         }),
     }
-}
-
-pub(super) fn user_id(user: u8) -> String {
-    format!("user-{user}")
 }
 
 fn init(policy: Policy) -> Init {

@@ -1,0 +1,833 @@
+//! Generates the commands that the recipes in `log.rs` omit or rarely get accepted. Each is built
+//! from the current state, so that it is usually accepted. Encrypted values are placeholders.
+
+use super::keys::key;
+use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL};
+use curfew_model::command::*;
+use curfew_model::domain::*;
+use curfew_state::State;
+use proptest::prelude::{Strategy, prop};
+use std::cell::Cell;
+use std::sync::Arc;
+
+/// Lists every variant of `Command`, so that a new variant doesn't compile until it is listed. The
+/// recipes in `log.rs` generate the first group. [`Generator`] generates the second group, with the
+/// given weights.
+macro_rules! commands {
+    (recipes: $($recipe:ident),+; generator: $($kind:ident $weight:literal),+;) => {
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Kind { $($kind),+ }
+
+        pub(super) const NAMES: &[&str] = &[$(stringify!($recipe),)+ $(stringify!($kind)),+];
+
+        pub(super) fn name(command: &Command) -> &'static str {
+            match command {
+                $(Command::$recipe(_) => stringify!($recipe),)+
+                $(Command::$kind(_) => stringify!($kind),)+
+            }
+        }
+
+        pub(super) fn kinds() -> impl Strategy<Value = Kind> {
+            prop::sample::select([$(&[Kind::$kind; $weight][..]),+].concat())
+        }
+    };
+}
+
+commands! {
+    recipes: Init, Expire, Revoke, FinalizeEndings, DeleteExpired, RetireNode,
+        ResetRoot, RotateSigningKey, WithdrawSigningKey, RewrapSigningKeys,
+        SetPolicy, CreateApiKey, NoteAccepting;
+    generator: Start 6, RecoverClock 1, Note 1, SetIssuer 1, SetJwtTyp 1, Audit 3,
+        SetAuditEntriesMax 1, RevokeExposed 1, BoundSessionBytes 1, SetSettings 1, ShareAuditLog 1,
+        RaiseLevel 2, StoreSession 18, EndStoredSession 5, RenewStoredSession 4, NoteSessionRead 2,
+        DropVisitors 2, PutData 2, KeepReceipt 1, AddApplication 2, RemoveApplication 2,
+        NoteApplicationRead 2, Transaction 5, SetFields 2, Reread 3, OpenImport 1, Reseal 3,
+        Exclude 2, ChangeCa 4, AddProvider 2, RemoveProvider 1, LogOut 3, ContinueLogout 1,
+        NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
+        RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
+        RevokeInvitation 1, Patch 2, Extend 2, Touch 3, RetireSigningKeys 4;
+}
+
+pub(crate) fn user_id(user: u8) -> String {
+    format!("user-{user}")
+}
+
+/// Generates one step of a log.
+pub(super) struct Generator<'a> {
+    state: &'a State,
+    now: Timestamp,
+    rng: Cell<u64>,
+}
+
+impl<'a> Generator<'a> {
+    pub(super) fn new(state: &'a State, now: Timestamp, seed: u64) -> Self {
+        // The index keeps IDs unique when a failing log shrinks to equal seeds.
+        let rng = Cell::new(seed ^ state.last_applied().rotate_left(32));
+        Self { state, now, rng }
+    }
+
+    /// Returns a command of this kind, after any commands that prepare for it. Returns `None` if
+    /// the state contains nothing for the command to act on.
+    pub(super) fn commands(&self, kind: Kind) -> Option<Vec<Command>> {
+        let state = self.state;
+        let expected_version = self.sometimes_stale(state.policy_in_force().version);
+        let command = match kind {
+            Kind::Start => Command::Start(self.start()),
+            Kind::Patch => Command::Patch(self.patch()?),
+            Kind::Extend => Command::Extend(Extend {
+                session_id: self.pick(self.active())?.id,
+                ttl_ms: self.below(600_000),
+            }),
+            Kind::Touch => Command::Touch(Touch {
+                seen: vec![(self.pick(self.active())?.rev, self.now)],
+            }),
+            Kind::RetireSigningKeys if !state.retirement_due(self.now) => return None,
+            Kind::RetireSigningKeys => Command::RetireSigningKeys(RetireSigningKeys {
+                generation: state.keyring().generation,
+            }),
+            Kind::RecoverClock => Command::RecoverClock(RecoverClock {
+                to: Timestamp(state.last_at().0.saturating_sub(self.below(60_000))),
+                keyring: self.keyring(),
+            }),
+            Kind::Note => Command::Note(self.below(9)),
+            Kind::SetIssuer => Command::SetIssuer(SetIssuer {
+                expected_version,
+                issuer: self.url(),
+            }),
+            Kind::SetJwtTyp => Command::SetJwtTyp(SetJwtTyp {
+                expected_version,
+                typ: self.jwt_typ(),
+            }),
+            Kind::Audit => Command::Audit(self.several(|| self.audit_record())),
+            Kind::SetAuditEntriesMax => Command::SetAuditEntriesMax(SetAuditEntriesMax {
+                expected_version,
+                max: self.below(6),
+            }),
+            Kind::RevokeExposed => Command::RevokeExposed(self.revoke_exposed()),
+            Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.below(1_024)),
+            Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
+            Kind::ShareAuditLog => Command::ShareAuditLog(()),
+            Kind::RaiseLevel => {
+                let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
+                Command::RaiseLevel(NEWEST_LEVEL.min(level + 1))
+            }
+            Kind::StoreSession => Command::StoreSession(self.store()),
+            Kind::EndStoredSession => Command::EndStoredSession(self.end_stored()?),
+            Kind::RenewStoredSession => Command::RenewStoredSession(self.renew()?),
+            Kind::NoteSessionRead => Command::NoteSessionRead(self.unread_logout()?.token),
+            Kind::NoteApplicationRead => Command::NoteApplicationRead(self.unread_logout()?),
+            Kind::DropVisitors => {
+                let anonymous = self.active().filter(|session| session.user_id.is_none());
+                Command::DropVisitors(vec![self.pick(anonymous)?.rev])
+            }
+            Kind::PutData => Command::PutData(PutData {
+                session_id: self.pick(self.active())?.id,
+                expected_version: self.one_in(4).then(|| self.below(3)),
+                data: self.blob(),
+            }),
+            Kind::KeepReceipt => Command::KeepReceipt(Box::new(self.receipt()?)),
+            Kind::AddApplication => Command::AddApplication(self.add_application()),
+            Kind::RemoveApplication => return self.remove_application(),
+            Kind::Transaction => Command::Transaction(self.transaction()),
+            Kind::SetFields => Command::SetFields(self.set_fields()),
+            Kind::Reread => Command::Reread(self.reread()?),
+            Kind::OpenImport => Command::OpenImport(OpenImport {
+                application: self.application(),
+                anew: self.one_in(2),
+            }),
+            Kind::Reseal => Command::Reseal(self.reseal()?),
+            Kind::Exclude => Command::Exclude(self.exclude()),
+            Kind::ChangeCa => Command::ChangeCa(self.change_ca()),
+            Kind::AddProvider => Command::AddProvider(Box::new(self.provider())),
+            Kind::RemoveProvider => {
+                Command::RemoveProvider(self.pick(state.providers())?.provider.name.clone())
+            }
+            Kind::LogOut => Command::LogOut(self.logout()?),
+            Kind::ContinueLogout if state.has_unfinished_logouts() => Command::ContinueLogout(()),
+            Kind::ContinueLogout => return self.large_logout(),
+            Kind::NoteProvider => Command::NoteProvider(self.note_provider()?),
+            Kind::ChangeWebhook => Command::ChangeWebhook(self.change_webhook()),
+            Kind::NoteDelivery => Command::NoteDelivery(self.note_delivery()?),
+            Kind::WritePlain => Command::WritePlain(self.write_plain()),
+            Kind::MoveKeys => Command::MoveKeys(self.move_keys()?),
+            Kind::RotateApiKey => Command::RotateApiKey(RotateApiKey {
+                id: self.api_key()?,
+                hash: SecretHash(self.bytes()),
+                overlap_ms: self.ttl_ms().unwrap_or(0),
+            }),
+            Kind::RevokeApiKey => Command::RevokeApiKey(RevokeApiKey {
+                id: self.api_key()?,
+            }),
+            Kind::NoteApiKeys => Command::NoteApiKeys(NoteApiKeys {
+                used: vec![(self.api_key()?, self.now)],
+            }),
+            Kind::CreateInvitation => Command::CreateInvitation(CreateInvitation {
+                id: InvitationId(self.bytes()),
+                hash: SecretHash(self.bytes()),
+                uses: 2,
+                life_ms: 600_000,
+                by: "root".to_owned(),
+            }),
+            Kind::UseInvitation => Command::UseInvitation(UseInvitation {
+                id: self.pick(state.invitations())?.id,
+                store_uuid: StoreUuid(self.bytes()),
+            }),
+            Kind::RevokeInvitation => Command::RevokeInvitation(self.pick(state.invitations())?.id),
+        };
+        Some(vec![command])
+    }
+}
+
+/// Sessions and non-session values.
+impl Generator<'_> {
+    fn sessions(&self) -> impl Iterator<Item = Arc<Session>> {
+        (1..=self.state.last_applied()).filter_map(|rev| self.state.session_by_rev(rev))
+    }
+
+    fn active(&self) -> impl Iterator<Item = Arc<Session>> {
+        self.sessions()
+            .filter(|session| self.state.session_status(session, self.now) == SessionStatus::Active)
+    }
+
+    fn stored(&self) -> impl Iterator<Item = Arc<Session>> {
+        self.active().filter(|session| session.own_key.is_some())
+    }
+
+    fn data_version(&self, session: &Session) -> u64 {
+        self.state.data(session.rev).map_or(0, |data| data.version)
+    }
+
+    fn start(&self) -> Start {
+        let client_id = self.application();
+        let replaced = || Some(self.pick(self.active()).filter(|_| self.one_in(3))?.token);
+        Start {
+            session_id: SessionId(self.bytes()),
+            token: TokenHash(self.bytes()),
+            user_id: Some(self.user()),
+            ttl_ms: self.ttl_ms(),
+            idle_timeout_ms: None,
+            attributes: "{}".to_owned(),
+            claims: "{}".to_owned(),
+            factors: Vec::new(),
+            audience: vec![client_id.clone()],
+            own_token: self.one_in(4),
+            visitor: replaced(),
+            data: self.one_in(2).then(|| self.blob()),
+            actor: None,
+            earlier: replaced().map(|token| EarlierLogin {
+                token,
+                is_of_any_application: self.one_in(2),
+            }),
+            link: self.link(&client_id),
+            client_id,
+        }
+    }
+
+    fn patch(&self) -> Option<Patch> {
+        let session = self.pick(self.active())?;
+        Some(Patch {
+            session_id: session.id,
+            expected_version: self.sometimes_stale(session.version),
+            attributes: None,
+            claims: Some(format!(r#"{{"role":"{}"}}"#, self.name("role"))),
+            add_factor: None,
+            token: (session.own_key.is_none() && self.one_in(3)).then(|| TokenHash(self.bytes())),
+            at_once: self.one_in(2),
+        })
+    }
+
+    fn store(&self) -> StoreSession {
+        let (token, client_id, user_id) = match self.pick(self.stored()).filter(|_| self.one_in(3))
+        {
+            Some(saved) => (saved.token, saved.client_id.clone(), saved.user_id.clone()),
+            None => (
+                self.session_key(),
+                self.application(),
+                self.user_or_anonymous(),
+            ),
+        };
+        let is_import = self.state.has_open_import(&client_id) && self.one_in(3);
+        StoreSession {
+            session_id: SessionId(self.bytes()),
+            token,
+            lifetime: self.lifetime(),
+            data: self.blob(),
+            name: Some(self.sealed()),
+            condition: match self.below(8) {
+                _ if is_import => PutCondition::Import(()),
+                0 => PutCondition::IfAbsent(()),
+                1 => PutCondition::IfPresent(()),
+                _ => PutCondition::Always(()),
+            },
+            writer: match self.below(6) {
+                0 => SessionWriter::ReadsOnItsConnection(()),
+                1 => SessionWriter::NewKeyIfEmpty(()),
+                2 => SessionWriter::NewKeyAtLogin(()),
+                _ => SessionWriter::Unknown(()),
+            },
+            read: self.one_of([0, self.state.last_applied()]),
+            facts: WriteFacts {
+                is_unreadable: user_id.is_none() && self.one_in(3),
+                fields_version: self.sometimes_stale(self.state.fields_version(&client_id)),
+                origin: is_import.then(|| self.origin()),
+                link: self.link(&client_id).map(Box::new),
+                ..WriteFacts::default()
+            },
+            user_id,
+            client_id,
+        }
+    }
+
+    fn end_stored(&self) -> Option<EndStoredSession> {
+        let session = self.pick(self.stored())?;
+        Some(EndStoredSession {
+            token: session.token,
+            condition: match self.below(6) {
+                0 => RemoveCondition::Imported(()),
+                1 => RemoveCondition::Version(self.sometimes_stale(self.data_version(&session))),
+                _ => RemoveCondition::Always(()),
+            },
+            client_id: session.client_id.clone(),
+            by: session.client_id.clone(),
+        })
+    }
+
+    fn renew(&self) -> Option<RenewStoredSession> {
+        Some(RenewStoredSession {
+            rev: self.pick(self.stored())?.rev,
+            ttl_ms: self.ttl_ms(),
+        })
+    }
+
+    fn unread_logout(&self) -> Option<ApplicationRead> {
+        let stored = self.sessions().filter(|session| session.own_key.is_some());
+        let reads = stored.map(|session| ApplicationRead {
+            token: session.token,
+            client_id: session.client_id.clone(),
+        });
+        self.pick(reads.filter(|read| {
+            self.state
+                .must_note_read(&read.token, &read.client_id, self.now)
+        }))
+    }
+
+    fn write_plain(&self) -> PlainWrite {
+        let application = self.application();
+        PlainWrite {
+            fields_version: self.sometimes_stale(self.state.fields_version(&application)),
+            application,
+            token: self.session_key(),
+            name: Some(self.sealed()),
+            database: 0,
+            change: match self.below(12) {
+                0 | 1 => PlainChange::Add(AddToCounter {
+                    amount: self.one_of([1, -3, i64::MAX]),
+                    first_ttl_ms: self.ttl_ms(),
+                }),
+                2 => PlainChange::Expire(self.ttl_ms()),
+                3 | 4 => PlainChange::Delete(()),
+                5 => PlainChange::Import((self.blob(), self.origin())),
+                6 => PlainChange::DeleteImported(()),
+                _ => PlainChange::Set(SetPlain {
+                    value: self.blob(),
+                    lifetime: self.lifetime(),
+                    must_exist: self.one_in(4).then(|| self.one_in(2)),
+                }),
+            },
+        }
+    }
+
+    fn transaction(&self) -> Transaction {
+        let read = self.pick(self.stored()).map(|session| {
+            let version = self.sometimes_stale(self.data_version(&session));
+            (session.token, Some(StoredVersion::new(&session, version)))
+        });
+        let writes = self.several(|| {
+            let write = match self.below(4) {
+                0 => self.end_stored().map(StoredWrite::End),
+                1 => self.renew().map(StoredWrite::Renew),
+                2 => Some(StoredWrite::Plain(self.write_plain())),
+                _ => None,
+            };
+            write.unwrap_or_else(|| StoredWrite::Store(self.store()))
+        });
+        Transaction {
+            read: read.into_iter().collect(),
+            writes,
+        }
+    }
+
+    fn set_fields(&self) -> SetFields {
+        let paths = || self.one_in(2).then(|| vec![self.name("field")]);
+        SetFields {
+            application: self.application(),
+            user: paths(),
+            browser: paths(),
+            address: paths(),
+            keys: SetKeyRules {
+                plain: (!self.one_in(4)).then(|| PlainKeys {
+                    patterns: vec![self.name("*")],
+                    exceptions: Vec::new(),
+                }),
+                ends_logins: self.one_in(2),
+                plain_quota_bytes: self.one_in(4).then(|| self.below(4_000)),
+                new_key_at_login: self.one_in(4).then(|| self.one_in(2)),
+            },
+        }
+    }
+
+    fn reread(&self) -> Option<Reread> {
+        let reindex = self.state.reindex()?;
+        let pending = self
+            .stored()
+            .filter(|session| self.state.reindex_before(session.rev).is_some());
+        let sessions = pending.take(2).map(|session| RereadSession {
+            rev: session.rev,
+            versions: (
+                self.sometimes_stale(session.version),
+                self.data_version(&session),
+            ),
+            user_id: self.user_or_anonymous(),
+            is_unreadable: false,
+            attributes: session.attributes.clone(),
+            link: self.link(&session.client_id),
+        });
+        let sessions: Vec<_> = sessions.collect();
+        Some(Reread {
+            reindex: reindex.index,
+            next: Some(sessions.last().map_or(reindex.index, |last| last.rev + 1)),
+            sessions,
+        })
+    }
+
+    fn move_keys(&self) -> Option<MoveKeys> {
+        let store = self.pick(self.state.moving_stores())?;
+        let (values, _) = self.state.plain_page(&store.application, self.now, 0, 10);
+        let sessions = self
+            .stored()
+            .filter(|session| session.client_id == store.application);
+        let to_plain = sessions.map(|session| MoveStep::ToPlain(vec![session.rev]));
+        let to_session = values.iter().map(|value| {
+            MoveStep::ToSession(MovedValue {
+                token: value.token,
+                session_id: SessionId(self.bytes()),
+                user_id: self.user_or_anonymous(),
+                is_unreadable: false,
+            })
+        });
+        Some(MoveKeys {
+            application: store.application.clone(),
+            fields_version: self.sometimes_stale(store.fields_version),
+            step: self.pick(to_plain.chain(to_session).chain([MoveStep::Done(())]))?,
+        })
+    }
+
+    fn exclude(&self) -> Exclude {
+        Exclude {
+            applications: vec![self.application()],
+            subjects: vec![self.one_of([
+                Excluded::User(self.user()),
+                Excluded::Key(self.session_key()),
+                Excluded::All(()),
+            ])],
+            before: self.one_in(3).then_some(self.now),
+        }
+    }
+}
+
+/// Applications, identity providers, and webhooks.
+impl Generator<'_> {
+    fn add_application(&self) -> AddApplication {
+        let name = self.one_of(["shop", "blog", "wiki"]).to_owned();
+        AddApplication {
+            api_key: CreateApiKey {
+                id: ApiKeyId(self.bytes()),
+                name: name.clone(),
+                application: name.clone(),
+                scopes: 3,
+                hash: SecretHash(self.bytes()),
+                expires_at: None,
+                by: "root".to_owned(),
+            },
+            audience: name,
+            shares_users_with: self.added_application().filter(|_| self.one_in(2)),
+        }
+    }
+
+    fn added_application(&self) -> Option<String> {
+        Some(self.pick(self.state.applications())?.name.clone())
+    }
+
+    fn remove_application(&self) -> Option<Vec<Command>> {
+        let name = self.added_application()?;
+        let keys = self.state.api_keys_after(None, usize::MAX);
+        let own = keys.iter().filter(|key| key.application == name);
+        let revocations = own.map(|key| Command::RevokeApiKey(RevokeApiKey { id: key.id }));
+        Some(
+            revocations
+                .chain([Command::RemoveApplication(name.clone())])
+                .collect(),
+        )
+    }
+
+    fn provider(&self) -> Provider {
+        let name = self.name("provider");
+        Provider {
+            issuer: format!("https://{name}.test"),
+            name,
+            client_id: "client".to_owned(),
+            application: self.application(),
+            sub_is_user: self.one_in(2),
+            id_token_fields: Vec::new(),
+            signals: None,
+            created_by: "root".to_owned(),
+            urls: ProviderUrls::default(),
+        }
+    }
+
+    fn link(&self, application: &str) -> Option<Link> {
+        let provider = self.pick(self.state.providers_of(application)?.iter())?;
+        let sid = self.one_in(2).then(|| self.name("sid"));
+        self.one_in(2)
+            .then(|| provider.link(&self.user(), sid.as_deref(), self.now))
+    }
+
+    fn logout(&self) -> Option<ProviderLogout> {
+        let added = self.pick(self.state.providers())?;
+        let (provider, user_id) = (&added.provider, self.user());
+        let sid = self.one_in(3).then(|| self.name("sid"));
+        Some(ProviderLogout {
+            provider: added.index,
+            subjects: provider.logged_out(Some(&user_id), sid.as_deref()),
+            issued_at: self.now,
+            unlinked: provider.sub_is_user.then(|| UnlinkedSessions {
+                application: provider.application.clone(),
+                user_id,
+                started_by: self.now,
+            }),
+            reason: "logout".to_owned(),
+            sid: sid.map(|sid| provider.session(&sid)),
+            is_signal: self.one_in(4),
+        })
+    }
+
+    /// Logs in more sessions than one entry can revoke, and logs them out. This makes the log
+    /// several times longer, so it has the lowest weight.
+    fn large_logout(&self) -> Option<Vec<Command>> {
+        let has_capacity = self.state.policy().sessions_max > 2 * LISTED_MAX as u64;
+        let added = self.pick(self.state.providers()).filter(|_| has_capacity)?;
+        let subject = format!("shared-{}", self.state.last_applied());
+        let logins = (0..=LISTED_MAX).map(|number| {
+            Command::Start(Start {
+                user_id: Some(format!("{subject}-{number}")),
+                client_id: added.provider.application.clone(),
+                ttl_ms: None,
+                link: Some(added.provider.link(&subject, None, self.now)),
+                ..self.start()
+            })
+        });
+        let logout = Command::LogOut(ProviderLogout {
+            provider: added.index,
+            subjects: added.provider.logged_out(Some(&subject), None),
+            unlinked: None,
+            sid: None,
+            ..self.logout()?
+        });
+        let rest = (!self.one_in(4)).then_some(Command::ContinueLogout(()));
+        Some(logins.chain([logout]).chain(rest).collect())
+    }
+
+    fn note_provider(&self) -> Option<NoteProvider> {
+        Some(NoteProvider {
+            provider: self.pick(self.state.providers())?.index,
+            error: self.one_in(2).then(|| self.name("error")),
+            stream: self.one_in(2).then(|| StreamStatus {
+                issued_at: self.now,
+                is_stopped: self.one_in(2),
+            }),
+        })
+    }
+
+    fn change_webhook(&self) -> ChangeWebhook {
+        let name = self.one_of(["chat", "chat", "mail"]).to_owned();
+        let change = match self.state.webhook(&name) {
+            None => WebhookChange::Add(NewWebhook {
+                url: self.url(),
+                application: self.added_application().filter(|_| self.one_in(2)),
+                secret: self.sealed(),
+                by: "root".to_owned(),
+            }),
+            Some(webhook) => self.one_of([
+                WebhookChange::Rotate(self.sealed()),
+                WebhookChange::Resume(()),
+                WebhookChange::Remove(()),
+                WebhookChange::SetHeaders(WebhookHeaders {
+                    names: vec![self.name("header")],
+                    values: Some(self.sealed()),
+                }),
+                WebhookChange::Skip(self.next_message(webhook)),
+                WebhookChange::SkipGap(webhook.dropped_through.unwrap_or(0)),
+            ]),
+        };
+        ChangeWebhook { name, change }
+    }
+
+    fn next_message(&self, webhook: &Webhook) -> LogIndex {
+        let next = self.state.next_message(webhook, webhook.cursor);
+        next.map_or(webhook.cursor, |message| message.index)
+    }
+
+    fn note_delivery(&self) -> Option<NoteDelivery> {
+        let webhook = self.pick(self.state.webhooks())?;
+        Some(NoteDelivery {
+            webhook: webhook.index,
+            cursor: self.next_message(webhook),
+            dropped_through: webhook.dropped_through,
+            error: self.one_in(3).then(|| self.name("error")),
+            is_gone: self.one_in(8),
+        })
+    }
+}
+
+/// Settings, secrets, and the audit log.
+impl Generator<'_> {
+    fn settings(&self, expected_version: u64) -> SetSettings {
+        let policy = Policy {
+            visitors_max: self.one_of([2, 100]),
+            ..Policy::clone(self.state.policy())
+        };
+        SetSettings {
+            policy: SetPolicy {
+                expected_version,
+                policy,
+                next: None,
+            },
+            issuer: self.one_in(2).then(|| self.url()),
+            jwt_typ: self.one_in(2).then(|| self.jwt_typ()),
+            audit_entries_max: self.one_in(2).then(|| self.below(6)),
+            audit_retention_seconds: self.one_in(2).then(|| self.one_of([0, 86_400])),
+        }
+    }
+
+    fn api_key(&self) -> Option<ApiKeyId> {
+        Some(self.pick(self.state.api_keys_after(None, usize::MAX))?.id)
+    }
+
+    fn audit_record(&self) -> AuditRecord {
+        AuditRecord {
+            at: self.now,
+            key_name: "root".to_owned(),
+            key_id: None,
+            client: "127.0.0.1".to_owned(),
+            method: self.one_of(["GET", "POST"]).to_owned(),
+            path: self
+                .one_of(["/v1/sessions/revoke", "/admin/v1/policy"])
+                .to_owned(),
+            target: None,
+            reason: None,
+            request_id: self.name("request"),
+            status: 200,
+            code: None,
+            count: 1,
+        }
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        let revocation = self.state.last_revocation_upto(self.state.last_applied())?;
+        Some(Receipt {
+            cluster: self.state.cluster()?.cluster_id,
+            index: revocation.index,
+            first_index: revocation.index,
+            at: revocation.at,
+            node_id: 1,
+            is_of_admin: self.one_in(2),
+            revoked: Revoked {
+                by: "root".to_owned(),
+                reason: None,
+            },
+            sessions: 1,
+            scope: ReceiptScope::User(()),
+            user_id: Some(self.user()),
+            application: None,
+            device: None,
+            elapsed_ms: self.below(100),
+            confirmed: "{}".to_owned(),
+            nodes: "[]".to_owned(),
+        })
+    }
+
+    fn keyring(&self) -> Keyring {
+        let states = [SigningKeyState::Signing(()), SigningKeyState::Next(())];
+        let keys = states.map(|state| key(&format!("k-{:x}", self.below(u64::MAX)), state));
+        Keyring {
+            generation: 1,
+            keys: keys.into(),
+        }
+    }
+
+    fn revoke_exposed(&self) -> RevokeExposed {
+        let keep_sessions = !self.one_in(3);
+        let exposed = self.pick(self.active().filter(|session| session.own_key.is_none()));
+        RevokeExposed {
+            secret_id: self.bytes(),
+            keyring: self.keyring(),
+            root_key: SecretHash(self.bytes()),
+            keep_sessions,
+            api_key_filler: self.one_in(2).then(|| SecretHash(self.bytes())),
+            given_away: keep_sessions.then(|| GivenAway {
+                rev_below: self.state.shown_tokens_below(),
+                listed: exposed.iter().map(|session| session.rev).collect(),
+                counts: GivenAwayCounts {
+                    session_keys: self.stored().count() as u64,
+                    shown_tokens: exposed.is_some().into(),
+                },
+            }),
+        }
+    }
+
+    fn reseal(&self) -> Option<Reseal> {
+        let commands = EncryptedKind::ALL.iter().map(|&kind| {
+            let values = self.state.encrypted(kind, 0, self.now).values.into_iter();
+            let values = values.map(|value| Resealed {
+                place: value.place,
+                old_nonce: value.sealed.nonce,
+                sealed: self.sealed(),
+            });
+            Reseal {
+                kind,
+                values: values.collect(),
+            }
+        });
+        self.pick(commands.filter(|command| !command.values.is_empty()))
+    }
+
+    fn change_ca(&self) -> CaChange {
+        let key = self.sealed();
+        let ca = Ca {
+            fingerprint: self.bytes(),
+            name: self.name("ca"),
+            pem: self.name("pem"),
+            created_at: self.now,
+            expires_at: self.now.plus_ms(1_000_000_000),
+            first_secret_id: key.secret_id,
+            key,
+        };
+        let Some(ring) = self.state.cas() else {
+            return CaChange::Create(ca);
+        };
+        let signer = ring.signing.fingerprint;
+        match &ring.other {
+            _ if self.one_in(6) => CaChange::Reset(signer),
+            Some(other) if other.is_next => CaChange::Activate(signer),
+            Some(_) => CaChange::Retire(signer),
+            None => {
+                let next = OtherCa {
+                    ca,
+                    is_next: true,
+                    issued_pem: self.name("pem"),
+                    received_pem: self.name("pem"),
+                };
+                CaChange::Add((signer, next))
+            }
+        }
+    }
+}
+
+/// Random values. Names and keys come from small sets, so that commands collide.
+impl Generator<'_> {
+    /// Uses SplitMix64.
+    fn below(&self, limit: u64) -> u64 {
+        let mut bits = self.rng.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.rng.set(bits);
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (bits ^ (bits >> 31)) % limit
+    }
+
+    fn one_in(&self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    fn pick<T>(&self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let mut items: Vec<T> = items.into_iter().collect();
+        let count = items.len() as u64;
+        (count > 0).then(|| items.swap_remove(self.below(count) as usize))
+    }
+
+    fn one_of<T, const N: usize>(&self, items: [T; N]) -> T {
+        self.pick(items).expect("the array is not empty")
+    }
+
+    fn several<T>(&self, generate: impl Fn() -> T) -> Vec<T> {
+        (0..=self.below(3)).map(|_| generate()).collect()
+    }
+
+    fn bytes<const N: usize>(&self) -> [u8; N] {
+        std::array::from_fn(|_| self.below(256) as u8)
+    }
+
+    fn sometimes_stale(&self, version: u64) -> u64 {
+        version.saturating_sub(self.one_in(10).into())
+    }
+
+    fn name(&self, prefix: &str) -> String {
+        format!("{prefix}-{}", self.below(3))
+    }
+
+    fn url(&self) -> String {
+        format!("https://{}.test", self.name("host"))
+    }
+
+    fn application(&self) -> String {
+        self.one_of(["shop", "shop", "shop", "blog"]).to_owned()
+    }
+
+    fn user(&self) -> String {
+        user_id(self.below(3) as u8)
+    }
+
+    fn user_or_anonymous(&self) -> Option<String> {
+        (!self.one_in(4)).then(|| self.user())
+    }
+
+    fn session_key(&self) -> TokenHash {
+        TokenHash([100 + self.below(6) as u8; 32])
+    }
+
+    fn jwt_typ(&self) -> JwtTyp {
+        self.one_of([JwtTyp::AccessToken(()), JwtTyp::Plain(())])
+    }
+
+    fn ttl_ms(&self) -> Option<u64> {
+        (!self.one_in(4)).then(|| 1_000 + self.below(500_000))
+    }
+
+    fn lifetime(&self) -> AskedLifetime {
+        let unspecified = self.one_of([AskedLifetime::Any(()), AskedLifetime::Keep(())]);
+        self.ttl_ms().map_or(unspecified, AskedLifetime::Ms)
+    }
+
+    fn origin(&self) -> ImportOrigin {
+        ImportOrigin {
+            source: 1,
+            expires_at: self.ttl_ms().map(|ms| self.now.plus_ms(ms)),
+        }
+    }
+
+    /// The shorter values are valid counters.
+    fn blob(&self) -> Blob {
+        let text = self
+            .below(1_000)
+            .to_string()
+            .repeat(self.one_of([1, 2, 40]));
+        Blob(text.into_bytes().into())
+    }
+
+    fn sealed(&self) -> SealedSecret {
+        SealedSecret {
+            secret_id: self.state.common_secret_id().unwrap_or_default(),
+            nonce: self.bytes(),
+            ciphertext: self.bytes::<20>().into(),
+        }
+    }
+}
