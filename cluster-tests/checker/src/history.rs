@@ -1,8 +1,9 @@
-//! The history model: what clients requested and observed. The checker has no other input.
+//! The history model: what clients requested and observed.
 //!
 //! Sessions, users, signing keys and stored keys are numbers here. A session has the number of the call
 //! that tried to start it, and a saved value that of the call that tried to save it.
 
+use crate::probes::Probes;
 use std::fmt;
 
 /// The place of a call in the history.
@@ -328,6 +329,8 @@ pub struct History {
     pub streams: Vec<Vec<FeedEvent>>,
     /// The digests of all nodes.
     pub digests: Vec<ShownDigest>,
+    /// What the simulator measured inside the nodes.
+    pub probes: Probes,
     step: u64,
 }
 

@@ -4,11 +4,15 @@
 //! one. The [`rules`] are of two kinds: an acknowledged write must become visible in time, and
 //! whatever is visible must come from a write that may have been applied.
 
+mod conflicts;
+mod disk;
+mod expiry;
 mod feed;
 pub mod history;
 mod lifecycle;
 mod log;
 mod plain;
+pub mod probes;
 mod report;
 pub mod rules;
 mod sessions;
@@ -39,6 +43,11 @@ pub fn check_with(history: &History, describe: &dyn Fn(&Call) -> String) -> Vec<
     values::check(history, &mut report);
     plain::check_counter(history, &mut report);
     plain::check_lock(history, &mut report);
+    conflicts::check_late_saves(history, &mut report);
+    conflicts::check_transactions(history, &mut report);
+    expiry::check_sessions(history, &mut report);
+    expiry::check_values(history, &mut report);
+    disk::check(history, &mut report);
     let mut violations = report.violations;
     violations.extend(check_feed(&history.streams, feed::acknowledged(history)));
     violations

@@ -1,5 +1,5 @@
 //! The rules, as the messages that report their violation. Each message begins with the guarantee
-//! from `docs/concepts/guarantees.md` that the rule protects.
+//! from `docs/concepts/guarantees.md` that the rule protects, or with its topic if there is none.
 
 #![expect(missing_docs, reason = "each message documents its rule")]
 
@@ -43,3 +43,17 @@ pub const FEED_ORDER: &str = "G8: a stream repeated a revocation or moved backwa
 pub const FEED_GAP: &str = "G8: a stream skipped a revocation";
 pub const FEED_DATA_DIFFERS: &str =
     "G8: two revocation events with the same position have different data";
+
+// The remaining rules depend on `crate::probes`, so they apply only in the simulator.
+
+pub const LATE_SAVE_APPLIED: &str =
+    "G5: a save was applied after the session that it read had ended";
+pub const SAVE_DROPPED_WITHOUT_CAUSE: &str =
+    "G1: a save was dropped although no session under its key can have ended";
+pub const CONFLICT_IGNORED: &str =
+    "G1: a transaction was applied although its watched key had changed";
+pub const EXPIRED_LATE: &str = "G5: a session was accepted after its TTL had elapsed";
+pub const VALUE_EXPIRED_LATE: &str = "G5: a read returned a value after its TTL had elapsed";
+pub const VALUE_EXPIRED_EARLY: &str = "G1: a value disappeared before its TTL had elapsed";
+pub const FULL_DISK_GREW: &str = "Full disk: the leader accepted a write that adds data";
+pub const FULL_DISK_BLOCKED_REMOVAL: &str = "Full disk: a revocation or deletion was rejected";

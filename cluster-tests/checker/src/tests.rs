@@ -5,6 +5,7 @@ use crate::history::{
     FeedEvent, History, JwtFacts, NewSession, Place, Reach, Request, Response, SeenSession,
     ShownDigest, StoredKey, Verdict,
 };
+use crate::probes::{DiskChange, KeyRead, TtlRead, TtlWrite};
 use crate::{check, rules};
 
 type Step = (u64, Request, Response);
@@ -20,6 +21,7 @@ const KEY: StoredKey = StoredKey {
     user: 1,
     session: None,
 };
+const OTHER_KEY: StoredKey = StoredKey { number: 1, ..KEY };
 const REVOKE: Request = Request::Revoke(Reach::User(1, None));
 const VERIFY: Request = Request::Verify(JwtFacts {
     session: 0,
@@ -312,4 +314,205 @@ fn stream_must_have_what_another_stream_received() {
         vec![event(10, false), event(12, false)],
     ];
     assert_eq!(crate::check_feed(&streams, [])[0].rule, rules::FEED_GAP);
+}
+
+/// A write that is acknowledged with this log index, at the millisecond of the same number.
+fn write(index: u64, request: Request, count: u64) -> Step {
+    let session = None;
+    (
+        index,
+        request,
+        Response::Done {
+            index,
+            count,
+            session,
+        },
+    )
+}
+
+/// The rules that are broken if the last write is based on a read at index 10.
+fn after_a_read(was_present: bool, steps: &[Step]) -> Vec<&'static str> {
+    let mut history = history(steps);
+    assert!(check(&history).is_empty(), "the rule must need probes");
+    let last = steps.iter().rposition(|step| step.1.is_write()).unwrap();
+    let reads = match steps[last].1 {
+        Request::Save(KEY) | Request::Move(_, KEY) => &mut history.probes.save_reads,
+        _ => &mut history.probes.watches,
+    };
+    reads.insert(
+        last,
+        KeyRead {
+            index: 10,
+            was_present,
+        },
+    );
+    broken_rules(&history)
+}
+
+#[test]
+fn late_save_must_be_dropped() {
+    let late = [rules::LATE_SAVE_APPLIED];
+    let save = |version| write(13, Request::Save(KEY), version);
+    for end in [REVOKE, Request::Remove(KEY), Request::Move(KEY, OTHER_KEY)] {
+        assert_eq!(after_a_read(true, &[write(11, end, 1), save(2)]), late);
+        assert!(after_a_read(true, &[write(11, end, 1), save(0)]).is_empty());
+        assert!(after_a_read(false, &[write(11, end, 1), save(1)]).is_empty());
+        assert!(after_a_read(true, &[write(10, end, 1), save(2)]).is_empty());
+    }
+    let cutoff = write(11, Request::Revoke(Reach::Before(0)), 1);
+    for possible_end in [(11, REVOKE, Response::Unknown), cutoff] {
+        assert!(after_a_read(true, &[possible_end, save(2)]).is_empty());
+        assert_eq!(after_a_read(true, &[possible_end, save(1)]), late);
+    }
+}
+
+#[test]
+fn late_save_in_a_transaction_must_not_become_visible() {
+    let (end, save) = (
+        write(11, REVOKE, 1),
+        write(12, Request::Move(OTHER_KEY, KEY), 2),
+    );
+    let load = |value| (13, Request::Load(KEY), Response::Value(value));
+    assert!(after_a_read(true, &[end, save, load(None)]).is_empty());
+    assert_eq!(
+        after_a_read(true, &[end, save, load(Some(1))]),
+        [rules::LATE_SAVE_APPLIED]
+    );
+}
+
+#[test]
+fn dropped_save_needs_a_cause() {
+    let dropped = write(12, Request::Save(KEY), 0);
+    let after = |response| after_a_read(true, &[(11, REVOKE, response), dropped]);
+    assert!(after(Response::Unknown).is_empty());
+    assert_eq!(
+        after(Response::Refused),
+        [rules::SAVE_DROPPED_WITHOUT_CAUSE]
+    );
+}
+
+#[test]
+fn transaction_must_fail_if_its_key_has_changed() {
+    let conflict = [rules::CONFLICT_IGNORED];
+    for (set, clear, transaction) in [
+        (Request::Save(KEY), REVOKE, Request::Move(KEY, OTHER_KEY)),
+        (Request::Lock, Request::Unlock, Request::Unlock),
+    ] {
+        let (applied, rejected) = (
+            write(13, transaction, 1),
+            (13, transaction, Response::Refused),
+        );
+        let changed = write(11, set, 1);
+        for was_present in [false, true] {
+            assert_eq!(after_a_read(was_present, &[changed, applied]), conflict);
+            assert!(after_a_read(was_present, &[changed, rejected]).is_empty());
+            for harmless in [
+                write(10, set, 1),
+                write(11, set, 0),
+                (11, set, Response::Unknown),
+            ] {
+                assert!(after_a_read(was_present, &[harmless, applied]).is_empty());
+            }
+        }
+        assert_eq!(
+            after_a_read(true, &[write(12, clear, 1), applied]),
+            conflict
+        );
+        for cleared in [write(12, clear, 1), (12, clear, Response::Unknown)] {
+            assert!(after_a_read(false, &[changed, cleared, applied]).is_empty());
+        }
+    }
+}
+
+#[test]
+fn session_expires_exactly_in_cluster_time() {
+    let login = start(NewSession {
+        ttl_ms: Some(500),
+        ..NewSession::default()
+    });
+    let read_at = |cluster_ms, verdict| {
+        let mut history = history(&[(0, login, done(10)), read(1, 0, true, verdict)]);
+        history.probes.verdict_times_ms.insert(1, cluster_ms);
+        broken_rules(&history)
+    };
+    assert!(read_at(499, Active).is_empty() && read_at(500, Expired).is_empty());
+    assert_eq!(read_at(500, Active), [rules::EXPIRED_LATE]);
+    assert_eq!(read_at(499, Expired), [rules::EXPIRED_EARLY]);
+}
+
+#[test]
+fn value_expires_within_the_bounds_of_its_stamp() {
+    let (set, convert) = (Request::Other("WritePlain"), Request::Other("MoveKeys"));
+    let read_at = |cluster_ms, value, second: Step| {
+        let mut history = history(&[write(10, set, 1), second]);
+        let (probes, key) = (&mut history.probes, 0);
+        probes.stamps_ms.extend([(9, 100), (11, 110)]);
+        probes.ttl_writes.insert(0, TtlWrite { key, ttl_ms: 500 });
+        if second.1 == set {
+            probes.ttl_writes.insert(1, TtlWrite { key, ttl_ms: 1 });
+        }
+        probes.ttl_reads.push(TtlRead {
+            node: 1,
+            key,
+            index: 11,
+            cluster_ms,
+            value,
+        });
+        broken_rules(&history)
+    };
+    for unrelated in [write(12, set, 1), (11, set, Response::Refused)] {
+        assert!(read_at(609, Some(0), unrelated).is_empty());
+        assert_eq!(
+            read_at(610, Some(0), unrelated),
+            [rules::VALUE_EXPIRED_LATE]
+        );
+        assert!(read_at(600, None, unrelated).is_empty());
+        assert_eq!(read_at(599, None, unrelated), [rules::VALUE_EXPIRED_EARLY]);
+    }
+    for cause in [
+        write(11, set, 1),
+        (11, set, Response::Unknown),
+        write(11, convert, 1),
+    ] {
+        assert!(read_at(599, None, cause).is_empty());
+    }
+}
+
+#[test]
+fn leader_with_a_full_disk_must_reject_growth() {
+    let with_full_disk = |request, node, from_ms, until_ms| {
+        let mut history = history(&[write(10, request, 1)]);
+        history.probes.terms.insert(10, 7);
+        history.probes.leaders.insert(7, 1);
+        for (at_ms, is_full) in [(from_ms, true), (until_ms, false)] {
+            history.probes.disk_changes.push(DiskChange {
+                node,
+                at_ms,
+                is_full,
+            });
+        }
+        broken_rules(&history)
+    };
+    for growth in [
+        start(NewSession::default()),
+        Request::Save(KEY),
+        Request::Count,
+    ] {
+        assert_eq!(with_full_disk(growth, 1, 9, 11), [rules::FULL_DISK_GREW]);
+        assert!(with_full_disk(growth, 2, 9, 11).is_empty());
+        assert!(with_full_disk(growth, 1, 10, 11).is_empty());
+        assert!(with_full_disk(growth, 1, 9, 10).is_empty());
+    }
+    assert!(with_full_disk(REVOKE, 1, 9, 11).is_empty());
+}
+
+#[test]
+fn full_disk_must_not_block_a_revocation() {
+    let rejected = |request| {
+        let mut history = history(&[(1, request, Response::Unavailable)]);
+        history.probes.disk_rejections.insert(0);
+        broken_rules(&history)
+    };
+    assert!(rejected(Request::Save(KEY)).is_empty());
+    assert_eq!(rejected(REVOKE), [rules::FULL_DISK_BLOCKED_REMOVAL]);
 }

@@ -97,7 +97,7 @@ fn may_save(call: &Call, key: StoredKey) -> bool {
         && !is_dropped
 }
 
-fn may_end(call: &Call, key: StoredKey) -> bool {
+pub(crate) fn may_end(call: &Call, key: StoredKey) -> bool {
     let is_target = match call.request {
         Request::Remove(from) | Request::Move(from, _) => from == key,
         Request::Revoke(Reach::User(user, except)) => {

@@ -159,10 +159,8 @@ impl<'a> Faults<'a> {
                 self.after(ms, move |hosts| hosts.node(node).disk.set_sync_ms(usual_ms));
             }
             Fault::FullDisk => {
-                hosts.node(node).disk.set_free_bytes(below(2) * (40 << 20));
-                self.after(ms, move |hosts| {
-                    hosts.node(node).disk.set_free_bytes(u64::MAX)
-                });
+                hosts.node(node).limit_disk(Some(below(2) * (40 << 20)));
+                self.after(ms, move |hosts| hosts.node(node).limit_disk(None));
             }
             Fault::ClockStep => self.step_clock(hosts, host, ms),
             Fault::Transfer => hosts.node(node).call(async move |node| {

@@ -20,9 +20,10 @@ use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_platform::random;
 use curfew_state::View;
 use history_checker::Violation;
-use simulated_machine::Disk;
+use history_checker::probes::DiskChange;
 use simulated_machine::network::{self, Host};
 use simulated_machine::process::TcpListener;
+use simulated_machine::{Disk, Log};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SetOnce;
@@ -95,6 +96,18 @@ impl NodeHost {
         self.node = Arc::default();
     }
 
+    /// Fills the disk until only `free_bytes` remain, which must be below the free space floor.
+    /// `None` frees the space again.
+    pub(super) fn limit_disk(&self, free_bytes: Option<u64>) {
+        self.disk.set_free_bytes(free_bytes.unwrap_or(u64::MAX));
+        let change = DiskChange {
+            node: self.machine.host.into(),
+            at_ms: network::now_ms(),
+            is_full: free_bytes.is_some(),
+        };
+        notes::probe(|probes| probes.disk_changes.push(change));
+    }
+
     pub(super) fn serving(&self) -> Option<Arc<Node>> {
         self.node.get().cloned()
     }
@@ -126,7 +139,9 @@ impl NodeHost {
 
 impl Node {
     async fn start(id: Host, plan: Plan, disk: &Disk, node_key: NodeKey, clock: Clock) -> Self {
-        let opened = for_consensus(disk.open());
+        let opened = disk.open();
+        let log = opened.log.clone();
+        let opened = for_consensus(opened);
         let recovered = recover(&opened).expect("a crash damages no data");
         let secret = ClusterSecret::from_bytes(b"the-cluster-secret-of-all-simulations");
         let ring = SecretRing::new(vec![secret.expect("it is long enough")]);
@@ -141,6 +156,7 @@ impl Node {
         let hub = Hub::new(recovered.view.clone(), clock.clone(), limits);
         let events = Arc::new(EventListener {
             id,
+            log,
             view: recovered.view.clone(),
             hub: hub.clone(),
             ring: ring.clone(),
@@ -270,6 +286,7 @@ fn settings(id: Host, plan: &Plan) -> ConsensusSettings {
 
 struct EventListener {
     id: Host,
+    log: Log,
     view: View,
     hub: Hub,
     ring: Arc<SecretRing>,
@@ -283,6 +300,23 @@ impl EventListener {
             let keys = SigningKeys::open(&keyring, &self.ring).expect("the secret is the same");
             *self.keys.lock().expect("no panic") = Some(Arc::new(keys));
         }
+    }
+
+    /// Records when the newly applied entries were stamped, and which leader proposed them.
+    fn probe_entries(&self) {
+        let state = self.view.read();
+        let applied = state.last_applied();
+        notes::probe(|probes| {
+            probes.stamps_ms.insert(applied, state.last_at().0);
+            let next = probes.terms.keys().next_back().map_or(0, |index| index + 1);
+            let entries = self.log.read_blocking(&(next..applied + 1), usize::MAX);
+            for entry in entries.expect("a simulated log is always readable") {
+                probes.terms.insert(entry.at.index, entry.at.term);
+            }
+            if let Some(vote) = self.log.vote().filter(|vote| vote.committed) {
+                probes.leaders.insert(vote.term, vote.node);
+            }
+        });
     }
 
     fn show_digest(&self) {
@@ -305,6 +339,7 @@ impl Listener for EventListener {
             self.open_keys();
         }
         self.hub.publish(applied, events);
+        self.probe_entries();
         self.show_digest();
     }
 

@@ -6,6 +6,7 @@ use super::plan::Plan;
 use crate::history::{CallNumber, History, JwtFacts, NewSession, Place, Request, Response};
 use curfew_model::domain::{LimitMode, SessionId};
 use history_checker::Violation;
+use history_checker::probes::Probes;
 use simulated_machine::chance::magnitude;
 use simulated_machine::network::{Host, now_ms};
 use std::cell::RefCell;
@@ -28,6 +29,8 @@ pub(super) struct Notes {
     pub(super) targets: Vec<CallNumber>,
     /// The JWTs of each session.
     pub(super) jwts: BTreeMap<CallNumber, Vec<HeldJwt>>,
+    /// The call that tried to store each value with a TTL.
+    pub(super) ttl_values: BTreeMap<Vec<u8>, CallNumber>,
     /// The ids of the signing keys, by their numbers.
     pub(super) kids: Vec<String>,
     /// The nodes that have done a write since the last fault.
@@ -62,6 +65,10 @@ impl Notes {
 
 pub(super) fn with<T>(work: impl FnOnce(&mut Notes) -> T) -> T {
     NOTES.with_borrow_mut(work)
+}
+
+pub(super) fn probe<T>(record: impl FnOnce(&mut Probes) -> T) -> T {
+    with(|notes| record(&mut notes.history.probes))
 }
 
 pub(super) fn begin(plan: &Plan) {

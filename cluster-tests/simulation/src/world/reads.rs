@@ -3,6 +3,7 @@
 use super::invariants::checked_barrier;
 use super::node::{ISSUER, Node};
 use super::notes::{self, HeldJwt, session_id};
+use super::plain;
 use crate::history::{
     CallNumber, JwtFacts, Place, Request, Response, SeenSession, StoredKey, Verdict,
 };
@@ -35,12 +36,12 @@ pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) 
     let mut response = Response::Unavailable;
     let mut needs_barrier = is_strict;
     if !is_strict && node.cluster.freshness().fresh {
-        response = look_up(&node, session);
+        response = look_up(&node, call, session);
         needs_barrier = matches!(response, Response::Verdict(Verdict::NotFound, _));
     }
     if needs_barrier {
         let barrier = checked_barrier(&node).await;
-        response = barrier.map_or(Response::Unavailable, |()| look_up(&node, session));
+        response = barrier.map_or(Response::Unavailable, |()| look_up(&node, call, session));
     }
     notes::end_call(call, response);
 }
@@ -49,6 +50,7 @@ pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
     let call = notes::begin_call(Place::Node(node.id.into()), Request::Load(key));
     let value = |()| {
         let (now, state) = (node.cluster.now(), node.cluster.view().read());
+        plain::probe_values(&node, &state, now);
         let session = state.active_by_token(&key_hash(key), now);
         let data = session.map(|it| state.data(it.rev).expect("a stored session has data").data);
         let number = data.map(|data| (*data.0).try_into().expect("a save has written it"));
@@ -58,7 +60,7 @@ pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
     notes::end_call(call, barrier.map_or(Response::Unavailable, value));
 }
 
-fn look_up(node: &Node, number: CallNumber) -> Response {
+fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
     let (now, state) = (node.cluster.now(), node.cluster.view().read());
     let Some(session) = state.session(&session_id(number)) else {
         return Response::Verdict(Verdict::NotFound, None);
@@ -73,6 +75,7 @@ fn look_up(node: &Node, number: CallNumber) -> Response {
         SessionStatus::Ended(_) => Verdict::Revoked,
     };
     drop(state);
+    notes::probe(|probes| probes.verdict_times_ms.insert(call, now.0));
     if verdict == Verdict::Active {
         mint_if_due(node, number, &session);
     }

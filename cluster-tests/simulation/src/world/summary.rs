@@ -1,7 +1,7 @@
 //! Statistics for simulations that passed.
 
 use super::notes::Reached;
-use crate::history::{History, Response};
+use crate::history::{History, Request, Response};
 use simulated_machine::network;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -20,6 +20,15 @@ impl Summary {
     pub(super) fn new(history: &History, mut reached: Reached) -> Self {
         for call in &history.calls {
             let what = match call.response {
+                Response::Done { count: 0, .. } if matches!(call.request, Request::Save(_)) => {
+                    "late saves dropped"
+                }
+                Response::Refused if history.probes.watches.contains_key(&call.number) => {
+                    "transactions rejected"
+                }
+                Response::Unavailable if history.probes.disk_rejections.contains(&call.number) => {
+                    "writes rejected by a full disk"
+                }
                 Response::Done { .. } | Response::Acknowledged => "writes done",
                 Response::Refused => "writes refused",
                 Response::Replayed(_) => "writes replayed",

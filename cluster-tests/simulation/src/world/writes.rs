@@ -7,7 +7,7 @@ use super::notes::{self, session_id, session_number};
 use super::plain;
 use super::reads::{key_hash, mint_if_due, seen};
 use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, StoredKey};
-use curfew_consensus::propose::{Done, ProposeError};
+use curfew_consensus::propose::{Done, NotDone, ProposeError};
 use curfew_consensus::raft::Confirmable;
 use curfew_crypto::tokens;
 use curfew_model::command::{
@@ -21,6 +21,7 @@ use curfew_model::domain::{
 };
 use curfew_platform::random;
 use curfew_state::State;
+use history_checker::probes::KeyRead;
 use simulated_machine::chance::one_in;
 use simulated_machine::network::now_ms;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
         Place::Node(node.id.into()),
         Request::Other(command.variant()),
     );
+    plain::probe_write(call, &command);
     let response = response(&node.cluster.propose(random::command_id(), command).await);
     notes::end_call(call, response);
     matches!(response, Response::Done { .. })
@@ -96,6 +98,9 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
         .propose_keyed(random::command_id(), command, idempotency);
     let result = proposed.await;
     notes::end_call(call, response(&result));
+    if matches!(result, Err(ProposeError::NotDone(NotDone::DiskFull))) {
+        notes::probe(|probes| probes.disk_rejections.insert(call));
+    }
     let Ok(done) = result else { return };
     match (request, &done.outcome) {
         (Request::Start(_), Outcome::Session(session)) => {
@@ -168,6 +173,7 @@ fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
             let present = state.active_by_token(&key_hash(from), now);
             let version =
                 present.and_then(|it| Some(StoredVersion::new(&it, state.data(it.rev)?.version)));
+            plain::probe_watch(call, &state, version);
             Command::Transaction(Transaction {
                 read: vec![(key_hash(from), version)],
                 writes: vec![
@@ -176,7 +182,9 @@ fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
                 ],
             })
         }
-        Request::Count | Request::Lock | Request::Unlock => plain::command(node, &state, request),
+        Request::Count | Request::Lock | Request::Unlock => {
+            plain::command(node, &state, call, request)
+        }
         _ => unreachable!("{request:?} has no command of its own"),
     })
 }
@@ -256,6 +264,11 @@ fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
 fn save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
     let newest = state.session_by_token(&key_hash(key));
     let read = newest.filter(|it| it.ended.is_none()).map(|it| it.rev);
+    let key_read = KeyRead {
+        index: read.unwrap_or(state.last_applied()),
+        was_present: read.is_some(),
+    };
+    notes::probe(|probes| probes.save_reads.insert(call, key_read));
     StoreSession {
         session_id: session_id(call),
         token: key_hash(key),

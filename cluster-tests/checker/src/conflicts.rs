@@ -1,0 +1,122 @@
+//! Rules for writes that are based on an earlier read: a late save must be dropped, and a
+//! transaction must fail if its watched key has changed.
+
+use crate::history::{Call, History, Reach, Request, Response, StoredKey};
+use crate::report::Report;
+use crate::rules::*;
+use crate::values::may_end;
+use std::collections::BTreeSet;
+
+/// A save never restores the session that its caller read, and only a late save is dropped.
+pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
+    let writes = possible_writes(history);
+    let loaded = history.calls.iter().filter_map(|call| match call.response {
+        Response::Value(save) => save,
+        _ => None,
+    });
+    let loaded: BTreeSet<_> = loaded.collect();
+    for (number, read) in &history.probes.save_reads {
+        let save = &history.calls[*number];
+        let (Request::Save(key) | Request::Move(_, key)) = save.request else {
+            continue;
+        };
+        let key = Key::Stored(key);
+        let version = match (save.request, save.response) {
+            (Request::Save(_), Response::Done { count, .. }) => Some(count),
+            _ => None,
+        };
+        if version == Some(0) {
+            let has_cause = key.may_be_cleared_between(read.index, save, &writes, history);
+            report.require(has_cause, SAVE_DROPPED_WITHOUT_CAUSE, &[save]);
+        }
+        if read.was_present && (key.is_set_by(save) || loaded.contains(number)) {
+            match between(read.index, save, &writes).find(|write| key.is_cleared_by(write)) {
+                Some(end) => report.require(false, LATE_SAVE_APPLIED, &[end, save]),
+                // Version 1 starts a new session, so the one that the caller read must have ended.
+                None => report.require(version != Some(1), LATE_SAVE_APPLIED, &[save]),
+            }
+        }
+    }
+}
+
+/// An empty key has no version, so it counts as unchanged if it was set and then cleared again.
+pub(crate) fn check_transactions(history: &History, report: &mut Report) {
+    let writes = possible_writes(history);
+    for (number, read) in &history.probes.watches {
+        let transaction = &history.calls[*number];
+        let key = match transaction.request {
+            Request::Move(from, _) => Key::Stored(from),
+            Request::Unlock => Key::Lock,
+            _ => continue,
+        };
+        let stays_set = |index| !key.may_be_cleared_between(index, transaction, &writes, history);
+        let conflict = between(read.index, transaction, &writes).find(|write| {
+            if read.was_present {
+                key.is_set_by(write) || key.is_cleared_by(write)
+            } else {
+                key.is_set_by(write) && write.index().is_some_and(stays_set)
+            }
+        });
+        if let Some(conflict) = conflict {
+            report.require(false, CONFLICT_IGNORED, &[transaction, conflict]);
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Key {
+    Stored(StoredKey),
+    Lock,
+}
+
+impl Key {
+    /// Whether a write certainly stored a value under the key.
+    fn is_set_by(self, write: &Call) -> bool {
+        let request = match self {
+            Self::Stored(key) => Request::Save(key),
+            Self::Lock => Request::Lock,
+        };
+        write.request == request && matches!(write.response, Response::Done { count: 1.., .. })
+    }
+
+    /// Whether a write certainly removed any value that the key had. A cutoff may have spared it.
+    fn is_cleared_by(self, write: &Call) -> bool {
+        let is_cutoff = matches!(write.request, Request::Revoke(Reach::Before(_)));
+        self.may_be_cleared_by(write) && write.is_acknowledged() && !is_cutoff
+    }
+
+    fn may_be_cleared_by(self, write: &Call) -> bool {
+        match self {
+            Self::Stored(key) => may_end(write, key),
+            Self::Lock => write.request == Request::Unlock,
+        }
+    }
+
+    /// Whether the key may have lost a value after the entry at `index` and before `last`.
+    fn may_be_cleared_between(
+        self,
+        index: u64,
+        last: &Call,
+        writes: &[&Call],
+        history: &History,
+    ) -> bool {
+        let unordered = writes
+            .iter()
+            .copied()
+            .filter(|write| write.index().is_none() && write.began <= last.ended);
+        let mut candidates = between(index, last, writes).chain(unordered);
+        let may_be_evicted = history.evicts && matches!(self, Self::Stored(_));
+        may_be_evicted || candidates.any(|write| self.may_be_cleared_by(write))
+    }
+}
+
+fn possible_writes(history: &History) -> Vec<&Call> {
+    let writes = history.calls.iter().filter(|call| call.request.is_write());
+    writes.filter(|write| write.may_be_applied()).collect()
+}
+
+/// The writes that are known to follow the entry at `index` and to precede `last` in the log.
+fn between<'a>(index: u64, last: &Call, writes: &[&'a Call]) -> impl Iterator<Item = &'a Call> {
+    let writes = writes.iter().copied();
+    writes.filter(move |write| Some(index) < write.index() && write.index() < last.index())
+}

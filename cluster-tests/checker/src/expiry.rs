@@ -1,0 +1,76 @@
+//! Sessions and values expire exactly when their TTL has elapsed. These rules compare cluster
+//! times, so they need no tolerance for incorrect clocks.
+
+use crate::history::{Call, CallNumber, History, Request, Response, Verdict};
+use crate::probes::TtlRead;
+use crate::report::{Report, Violation};
+use crate::rules::*;
+use std::ops::RangeInclusive;
+
+pub(crate) fn check_sessions(history: &History, report: &mut Report) {
+    for (number, cluster_ms) in &history.probes.verdict_times_ms {
+        let read = &history.calls[*number];
+        if let Request::Read { session, .. } = read.request
+            && let Response::Verdict(verdict, Some(seen)) = read.response
+            && let Request::Start(new) = history.calls[session].request
+            && let Some(ttl_ms) = new.ttl_ms
+        {
+            let is_due = *cluster_ms >= seen.started_at + ttl_ms;
+            let calls = [&history.calls[session], read];
+            match verdict {
+                Verdict::Active => report.require(!is_due, EXPIRED_LATE, &calls),
+                Verdict::Expired => report.require(is_due, EXPIRED_EARLY, &calls),
+                _ => {}
+            }
+        }
+    }
+}
+
+pub(crate) fn check_values(history: &History, report: &mut Report) {
+    let is_conversion = |call: &&Call| call.request == Request::Other("MoveKeys");
+    let conversions: Vec<_> = history.calls.iter().filter(is_conversion).collect();
+    for read in &history.probes.ttl_reads {
+        let Some(write) = read
+            .value
+            .or_else(|| last_write(history, read, &conversions))
+        else {
+            continue;
+        };
+        let Some(expiry_ms) = expiry_ms(history, write) else {
+            continue;
+        };
+        let rule = match read.value {
+            Some(_) if read.cluster_ms >= *expiry_ms.end() => VALUE_EXPIRED_LATE,
+            None if read.cluster_ms < *expiry_ms.start() => VALUE_EXPIRED_EARLY,
+            _ => continue,
+        };
+        let evidence = vec![
+            history.calls[write].to_string(),
+            format!("its value expires at a cluster time in {expiry_ms:?}"),
+            format!("{read:?}"),
+        ];
+        report.violations.push(Violation { rule, evidence });
+    }
+}
+
+/// The last write or conversion before a read, or `None` if an unknown outcome leaves that open. A
+/// conversion can turn a value into an anonymous session, which may be evicted at any time.
+fn last_write(history: &History, read: &TtlRead, conversions: &[&Call]) -> Option<CallNumber> {
+    let candidates = (history.probes.ttl_writes.iter())
+        .filter(|(_, write)| write.key == read.key)
+        .map(|(number, _)| &history.calls[*number])
+        .chain(conversions.iter().copied())
+        .filter(|call| call.may_be_applied() && call.index() <= Some(read.index));
+    let last = candidates.max_by_key(|call| call.index().unwrap_or(u64::MAX))?;
+    last.index().map(|_| last.number)
+}
+
+/// The bounds of a value's expiry, or `None` if the call is not an acknowledged write with a TTL.
+/// Stamps never decrease, so an unrecorded one lies between its recorded neighbors.
+fn expiry_ms(history: &History, write: CallNumber) -> Option<RangeInclusive<u64>> {
+    let (probes, index) = (&history.probes, history.calls[write].index()?);
+    let ttl_ms = probes.ttl_writes.get(&write)?.ttl_ms;
+    let (_, earliest_ms) = probes.stamps_ms.range(..=index).next_back()?;
+    let (_, latest_ms) = probes.stamps_ms.range(index..).next()?;
+    Some(earliest_ms + ttl_ms..=latest_ms + ttl_ms)
+}
