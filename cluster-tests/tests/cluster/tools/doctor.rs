@@ -113,7 +113,7 @@ fn one_node_reports_on_all() {
     };
     let all = shop(&[1, 2, 3], &[1, 2, 3]);
 
-    let for_operators = ["service_missing", "backup_ends_sessions"];
+    let for_operators = ["service_missing", "backup_ends_sessions", "not_checked"];
     for (environment, lacks) in [(&all, &[][..]), (&beside(&cluster, 3), &for_operators)] {
         let report = finds(DOCTOR, environment, 0, lacks).to_string();
         assert_eq!(report.matches("address_works").count(), 9, "{report}");

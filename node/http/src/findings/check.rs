@@ -38,6 +38,16 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// The step that a finding contains when the quorum depends on every remaining voter. The CLI
+    /// recognizes it in responses from other releases, so the text must not change.
+    pub const NO_RESTART: &str = "Don't restart any other node in the meantime.";
+
+    /// Whether the finding reports that restarting a voter would cost the cluster its quorum.
+    #[must_use]
+    pub fn forbids_restart(&self) -> bool {
+        self.remedy.iter().any(|step| step == Self::NO_RESTART)
+    }
+
     /// Adds a step to the remedy.
     #[must_use]
     pub fn step(mut self, step: impl Into<String>) -> Self {

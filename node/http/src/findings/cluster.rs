@@ -10,6 +10,8 @@ use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 
 /// With fewer voters, no node may fail.
 const VOTERS_MIN: usize = 3;
+/// How long before the loss of quorum a backup may end and still be recommended, in milliseconds.
+const RESTORE_LOSS_MAX_MS: u64 = 60_000;
 const ONE_ADDRESS: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
 /// What the checks of a cluster look at.
@@ -135,7 +137,24 @@ impl CheckedCluster<'_> {
             .steps(self.own_refusals())
             .steps(self.restarts())
             .step("If those nodes are running, check one of them: run `curfew doctor` on its machine, or open its console.")
-            .step("If a majority of the machines are permanently lost, run `curfew recover quorum`.")
+            .step(match self.has_current_backup(began) {
+                true => "If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION`. The backup is up to date, so a restore preserves sessions.",
+                false => "If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION`.",
+            })
+            .step("Only if you have no usable backup, run `curfew recover quorum`, which revokes all sessions.")
+    }
+
+    /// Whether a reachable member's backup was complete when the quorum was lost.
+    fn has_current_backup(&self, lost_at: Option<Timestamp>) -> bool {
+        let complete_until = |member: &MemberStatus| {
+            member.backups.as_ref()?.last_at?;
+            let parts = member.health.as_ref()?.provision.as_ref()?.parts.as_ref()?;
+            (!parts.has_gap).then_some(parts.until)
+        };
+        let until = self.status.members.iter().filter_map(complete_until).max();
+        lost_at
+            .zip(until)
+            .is_some_and(|(lost_at, until)| lost_at.ms_since(until) <= RESTORE_LOSS_MAX_MS)
     }
 
     /// Nodes that refuse each other look silent. Then neither a restart nor a recovery is the remedy.
@@ -176,13 +195,14 @@ impl CheckedCluster<'_> {
         if self.has_stored_sessions {
             effect.push_str(ONE_ADDRESS);
         }
+        let no_restart = (spare == 0).then(|| Finding::NO_RESTART.to_owned());
         let summary = format!("{} down", nodes_with(&ids, "is", "are"));
         let met_another = |it: &MemberStatus| failure(it, "one_cluster").is_some();
         if self.status.members.iter().any(met_another) {
             // Once that node is removed, neither cluster would notice the other one.
             let step = "The node may be running in another cluster. Resolve `other_cluster_runs` before you remove it.";
             let finding = Check::NodeDown.found(format!("{summary}{}", since(first)), effect);
-            return Some(finding.in_short(summary).step(step));
+            return Some(finding.in_short(summary).step(step).steps(no_restart));
         }
         let finding = Check::NodeDown
             .found(format!("{summary}{}", since(first)), effect)
@@ -192,9 +212,7 @@ impl CheckedCluster<'_> {
                 "If the node's machine or disk is permanently lost, run `curfew cluster remove {}` and add a new node.",
                 ids[0]
             ));
-        Some(finding.steps(
-            (spare == 0).then(|| "Don't restart any other node in the meantime.".to_owned()),
-        ))
+        Some(finding.steps(no_restart))
     }
 
     /// A step for each member that does not answer.

@@ -131,7 +131,7 @@ impl Production<'_> {
         );
         let effect = "Anyone who can read this disk gains full admin access. You also need a copy of the cluster secret to restore a backup.";
         Some(Check::RootKeyInData.found(title, effect).step(
-            "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups.",
+            "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups. Afterward, pass `--key-file FOLDER/root.key` to `curfew doctor` and other commands.",
         ))
     }
 

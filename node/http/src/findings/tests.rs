@@ -178,6 +178,46 @@ fn two_dead_nodes_are_named() {
 }
 
 #[test]
+fn restore_is_recommended_before_quorum_recovery() {
+    let lost_at = NOW - HOUR;
+    for (has_backup, until, has_gap, is_current) in [
+        (true, lost_at - 4_000, false, true),
+        (true, lost_at - HOUR, false, false),
+        (true, lost_at, true, false),
+        (false, lost_at, false, false),
+    ] {
+        let found = verdict(|status| {
+            kill(status, 2);
+            kill(status, 3);
+            status.members[0].backups = backups(None, NOW - DAY, None).filter(|_| has_backup);
+            health(status, 1).provision = Some(ProductionReadiness {
+                parts: Some(PartsStatus {
+                    until: Timestamp(until),
+                    has_gap,
+                    failure: None,
+                }),
+                ..ProductionReadiness::default()
+            });
+        });
+        let [restore, recover] = found[0].remedy.last_chunk().unwrap();
+        assert!(restore.contains("curfew restore") && recover.contains("curfew recover quorum"));
+        assert_eq!(restore.contains("preserves sessions"), is_current);
+        assert_eq!(restore.contains("curfew backup check"), !is_current);
+    }
+}
+
+#[test]
+fn restart_is_forbidden_without_a_spare_voter() {
+    for spare in [0, 1] {
+        let found = verdict(|status| {
+            kill(status, 3);
+            status.failure_tolerance = Some(spare);
+        });
+        assert_eq!(found[0].forbids_restart(), spare == 0);
+    }
+}
+
+#[test]
 fn other_secret_comes_before_a_restart() {
     let found = verdict(|it| {
         kill(it, 2);

@@ -7,6 +7,7 @@ use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, KeyFacts, Level, NodeListeners};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::STEP_MS;
+use curfew_service::scope::ApiScope;
 use curfew_verifier::TlsFault;
 
 /// Warnings begin this long before an API key expires, milliseconds: 14 days.
@@ -92,9 +93,7 @@ pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]
     found.extend(addresses(probes, true));
     found.extend(probes.iter().filter_map(|it| dead_end(it, probes)));
     found.extend(two_clusters(probes));
-    // A node that is ready knows more than one that is cut off.
-    let answered = probes.iter().filter(|it| it.checkup.is_some());
-    let best = answered.min_by_key(|it| it.fault.is_some());
+    let best = best_response(probes);
     let Some(timed) = best.and_then(|it| it.checkup.as_ref()) else {
         found.extend(no_sentinels(application));
         let asked = probes.iter().filter(|it| it.protocol == Protocol::Http);
@@ -143,6 +142,62 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
         Some(_) => address(asked, true),
     };
     vec![found]
+}
+
+/// Prefers a node that is ready, because it knows more than one that is partitioned.
+pub(super) fn best_response(probes: &[Probe]) -> Option<&Probe> {
+    let responses = probes.iter().filter(|probe| probe.checkup.is_some());
+    responses.min_by_key(|probe| probe.fault.is_some())
+}
+
+/// Lists the checks on a node's machine that were not run for lack of an API key or a scope.
+pub(super) fn checks_not_run(
+    timed: &TimedCheckup,
+    probes: &[Probe],
+    has_issuer: bool,
+) -> Option<Finding> {
+    let key = timed.checkup.key.as_ref();
+    let is_limited = key.is_some() && !timed.has_scope(ApiScope::AdminRead);
+    let has_redis = probes.iter().any(|probe| probe.protocol == Protocol::Redis);
+    // A stale node omits production readiness from its response to a request without a key.
+    let when_fresh = [Check::Healthy, Check::BackupMade, Check::BackupMissing].map(Check::name);
+    let mut findings = timed.checkup.findings.iter();
+    let may_be_stale = !findings.any(|finding| when_fresh.contains(&finding.name.as_str()));
+    let checks = [
+        ("stored sessions", key.is_none()),
+        ("the issuer URL", key.is_none() && !has_issuer),
+        (
+            "production readiness",
+            is_limited || key.is_none() && may_be_stale,
+        ),
+        ("other applications", is_limited),
+        ("webhooks", is_limited),
+        (
+            "Redis commands",
+            has_redis && !timed.has_scope(ApiScope::SessionsRead),
+        ),
+    ];
+    let skipped: Vec<_> = checks
+        .into_iter()
+        .filter_map(|(name, is_skipped)| is_skipped.then_some(name))
+        .collect();
+    let cause = key.map_or("there is no API key".to_owned(), |key| {
+        format!("the API key {} lacks a scope", key.name)
+    });
+    (!skipped.is_empty()).then(|| {
+        let title = format!("Some checks were not run because {cause}: {}", skipped.join(", "));
+        Check::NotChecked
+            .found(title, "The cluster may have problems that this report doesn't show.")
+            .step("Run `curfew doctor --key-file FILE` with the root API key or a key that has the admin:read and sessions:read scopes. After `curfew secret save --out FOLDER`, the root API key is in FOLDER/root.key.")
+    })
+}
+
+/// Removes `production_ready` unless every check has run and passed. A node bases that finding on
+/// only some of the checks.
+pub(super) fn withdraw_readiness(found: &mut Vec<Finding>) {
+    if found.iter().any(|finding| finding.level != Level::Ok) {
+        found.retain(|finding| finding.name != Check::ProductionReady.name());
+    }
 }
 
 /// `why` says why the command has sent no API key.

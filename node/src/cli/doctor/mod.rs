@@ -6,6 +6,7 @@
 
 mod diagnose;
 mod environment;
+mod issuer;
 mod probe;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use super::terminal::findings;
 use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners};
 use curfew_server::config::certificates_in;
+use curfew_service::scope::ApiScope;
 use environment::{ApplicationEnvironment, Variables};
 use probe::{ProbeFault, ProbeTarget, RedisTarget};
 use serde::Serialize;
@@ -56,6 +58,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
         Some(variables) => of_application(&variables),
         None => of_node(args)?,
     });
+    diagnose::withdraw_readiness(&mut found);
     let report = DoctorReport {
         level: findings::worst(&found),
         findings: &found,
@@ -77,10 +80,12 @@ fn of_application(variables: &Variables) -> Vec<Finding> {
     let mut probes = probe::all(&application.targets());
     let named: BTreeSet<_> = probes.iter().filter_map(|it| it.master.clone()).collect();
     probes.extend(probe::all(&application.masters(named)));
-    without_secrets(
-        diagnose::application(&application, &probes),
-        &application.secrets(),
-    )
+    let mut found = diagnose::application(&application, &probes);
+    if let Some((asked, url)) = diagnose::best_response(&probes).zip(application.urls.first()) {
+        let issuer = issuer::find(asked, &probes, &url.trust);
+        found.extend(issuer.and_then(|issuer| issuer::check(&issuer, asked, &url.trust)));
+    }
+    without_secrets(found, &application.secrets())
 }
 
 /// Asks the node on this machine, and tries the listeners of all members.
@@ -101,7 +106,7 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     }
     let key = key.ok();
     let is_ca_given = cas != ServerTrust::System;
-    let mut probes = Vec::new();
+    let (mut probes, mut additional) = (Vec::new(), Vec::new());
     if let Some(timed) = &asked.checkup {
         let trust = if is_ca_given { cas } else { cluster_ca(&admin) };
         let is_here = admin
@@ -109,10 +114,17 @@ fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
             .split_once("://")
             .is_some_and(|(_, at)| is_loopback(at));
         let nodes = timed.checkup.nodes.iter();
-        let targets = nodes.flat_map(|node| listeners(node, is_here, &trust, key.as_deref()));
+        let redis_key = key
+            .as_deref()
+            .filter(|_| timed.has_scope(ApiScope::SessionsRead));
+        let targets = nodes.flat_map(|node| listeners(node, is_here, &trust, redis_key));
         probes = probe::all(&targets.collect::<Vec<_>>());
+        let issuer = issuer::find(&asked, &probes, &trust);
+        additional.extend(diagnose::checks_not_run(timed, &probes, issuer.is_some()));
+        additional.extend(issuer.and_then(|issuer| issuer::check(&issuer, &asked, &trust)));
     }
     let mut found = diagnose::node(&asked, &probes, is_ca_given);
+    found.extend(additional);
     let without_service = found
         .iter_mut()
         .find(|it| it.name == Check::ServiceMissing.name());

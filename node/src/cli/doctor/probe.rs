@@ -11,6 +11,7 @@ use curfew_http::types::{Checkup, ProblemDocument, Readiness};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_service::refusals::DOCTOR_CLIENT_NAME;
+use curfew_service::scope::ApiScope;
 use curfew_verifier::{TlsFault, tls_fault};
 use std::io::{self, ErrorKind};
 use std::thread;
@@ -102,6 +103,33 @@ pub(super) fn admin(server: &ListenerUrl, key: Option<&str>) -> Probe {
         Err(fault) => probe.fault = Some(fault),
     }
     probe
+}
+
+/// Reads the issuer from an `api` listener's OAuth metadata.
+pub(super) fn issuer(server: ListenerUrl) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Metadata {
+        issuer: String,
+    }
+    let client = NodeClient::without_key(TIMEOUT, server);
+    let (_, text) = client.examine("/.well-known/openid-configuration").ok()?;
+    Some(serde_json::from_str::<Metadata>(&text).ok()?.issuer)
+}
+
+/// Requests the public keys without sending an API key.
+pub(super) fn public_keys(server: &ListenerUrl) -> Result<(), ProbeFault> {
+    match NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json")? {
+        (200, _) => Ok(()),
+        (status, text) => Err(refusal(status, &text)),
+    }
+}
+
+impl TimedCheckup {
+    /// Whether the request had an API key with this scope.
+    pub(super) fn has_scope(&self, scope: ApiScope) -> bool {
+        let mut scopes = self.checkup.key.iter().flat_map(|key| &key.scopes);
+        scopes.any(|name| name == scope.name())
+    }
 }
 
 impl Probe {

@@ -1,7 +1,7 @@
 use super::super::import::address::Endpoint;
 use super::environment::{ApplicationEnvironment, Variables};
 use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
-use super::{diagnose, of_application, without_secrets};
+use super::{diagnose, issuer, of_application, without_secrets};
 use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{ClusterId, Timestamp};
@@ -181,6 +181,60 @@ fn node_without_the_ca_only_warns() {
         troubles(diagnose::node(&answer(1), &unknown, true)),
         ["certificate_untrusted"]
     );
+}
+
+#[test]
+fn checks_that_lack_a_key_or_scope_are_listed() {
+    let redis = [Probe::new(Protocol::Redis, "n1:6379".to_owned())];
+    let skipped = |scopes: &[&str], probes: &[Probe]| {
+        let mut timed = answer(1).checkup.unwrap();
+        timed.checkup.key.as_mut().unwrap().scopes = texts(scopes);
+        timed.checkup.key.take_if(|_| scopes.is_empty());
+        let finding = diagnose::checks_not_run(&timed, probes, false)?;
+        Some(finding.title.split_once(": ").unwrap().1.to_owned())
+    };
+    assert_eq!(
+        skipped(&[], &redis).unwrap(),
+        "stored sessions, the issuer URL, production readiness, Redis commands"
+    );
+    assert_eq!(
+        skipped(&["sessions:read"], &redis).unwrap(),
+        "production readiness, other applications, webhooks"
+    );
+    assert_eq!(skipped(&["admin:read"], &redis).unwrap(), "Redis commands");
+    assert_eq!(skipped(&["admin:read"], &[]), None);
+    assert_eq!(skipped(&["admin:read", "sessions:read"], &redis), None);
+}
+
+#[test]
+fn production_readiness_requires_every_check_to_pass() {
+    let ready = Check::ProductionReady.found("", "");
+    for (check, is_ready) in [
+        (Check::Healthy, true),
+        (Check::NotChecked, false),
+        (Check::UsersNotSeen, false),
+    ] {
+        let mut found = vec![ready.clone(), check.found("", "")];
+        diagnose::withdraw_readiness(&mut found);
+        assert_eq!(found.contains(&ready), is_ready, "{check:?}");
+    }
+}
+
+#[test]
+fn issuer_is_probed_unless_it_is_a_member_or_another_machines_loopback() {
+    for (url, is_probed) in [
+        ("https://old:7400", true),
+        ("https://n1/auth", true),
+        ("https://N2:7400/", false),
+        ("http://127.0.0.1:7410", false),
+        ("urn:example", false),
+    ] {
+        assert_eq!(
+            issuer::to_probe(url, &answer(1)).is_some(),
+            is_probed,
+            "{url}"
+        );
+    }
 }
 
 #[test]

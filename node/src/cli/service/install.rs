@@ -15,7 +15,7 @@ use crate::cli::error::CliError;
 use crate::cli::files::{OwnerIds, owner_of};
 use curfew_server::bucket::is_s3;
 use curfew_server::config::{Flags, MemberFile, SYSTEM_FILE, SettingsDocument};
-use curfew_store::belongs_to_cluster;
+use curfew_store::{belongs_to_cluster, is_in_use};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -135,6 +135,10 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
         .extend(is_started.then_some(Step::Service("start")));
     plan.last_undo.push(Step::Reload);
     plan.steps.push(Step::CheckSettings(node.data_dir.clone()));
+    // This is the last step before the node stops, because another node may fail during the prompt.
+    if is_in_use(&node.data_dir) {
+        plan.steps.push(Step::CheckQuorum(node.data_dir.clone()));
+    }
     plan.steps
         .extend(is_started.then_some(Step::Service("stop")));
     let (from, start) = (node.data_dir.clone(), node.start.clone());

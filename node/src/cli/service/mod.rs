@@ -8,6 +8,7 @@ mod found;
 mod install;
 mod layout;
 mod moving;
+mod quorum;
 mod ready;
 mod record;
 mod settings;

@@ -1,7 +1,7 @@
 //! The steps of an installation or removal. Each step records how to undo it.
 
 use super::layout::{DATA_DIR, UNIT, USER};
-use super::{moving, ready, system};
+use super::{moving, quorum, ready, system};
 use crate::cli::Console;
 use crate::cli::files::{self, OwnerIds};
 use curfew_server::boot::BackupFiles;
@@ -55,6 +55,8 @@ pub(super) enum Step {
     Give(PathBuf, Owner),
     /// Tries the written settings with the data in this directory.
     CheckSettings(PathBuf),
+    /// Fails if the cluster's quorum depends on the running node that has this data directory.
+    CheckQuorum(PathBuf),
     StopProcess {
         pid: i32,
         data_dir: PathBuf,
@@ -130,6 +132,7 @@ impl Step {
                 format!("create {}", path.display())
             }
             Self::Give(path, _) => format!("change the owner of {} to {USER}", path.display()),
+            Self::CheckQuorum(_) => "check that the cluster can tolerate the restart".to_owned(),
             Self::StopProcess { pid, .. } => format!("stop the node that runs as process {pid}"),
             Self::Move(from, to) => format!("move {} to {}", from.display(), to.display()),
             Self::Service("enable") => "enable the service to start at boot".to_owned(),
@@ -160,6 +163,11 @@ impl Step {
                 give(path, *owner, undo).map_err(|error| failed(path, error))?
             }
             Self::CheckSettings(data_dir) => check_settings(data_dir)?,
+            Self::CheckQuorum(data_dir) => {
+                if let Some(warning) = quorum::check(Path::new(SYSTEM_FILE), data_dir)? {
+                    console.note(&format!("warning: {warning}"));
+                }
+            }
             Self::StopProcess {
                 pid,
                 data_dir,

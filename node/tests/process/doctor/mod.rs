@@ -286,6 +286,32 @@ fn application_sees_only_its_own_sessions() {
     assert_eq!(stage.doctor(""), expect(0, of_each));
     let of_operator = found(&stage.beside(&["doctor", "--json"]));
     assert_eq!(of_operator, expect(0, &format!("{of_each} {of_each}")));
+
+    let saved = stage.home.path("saved").display().to_string();
+    assert!(
+        stage
+            .beside(&["secret", "save", "--out", &saved])
+            .status
+            .success()
+    );
+    assert_eq!(
+        found(&stage.beside(&["doctor", "--json"])),
+        expect(0, "not_checked")
+    );
+    let with_key = [
+        "doctor",
+        "--json",
+        "--key-file",
+        &format!("{saved}/root.key"),
+    ];
+    assert_eq!(found(&stage.beside(&with_key)), of_operator);
+}
+
+#[test]
+fn application_is_warned_of_an_unreachable_issuer() {
+    let issuer = format!("https://{}", free_address());
+    let stage = Stage::with(&[("CURFEW__CLUSTER__ISSUER", &issuer)]);
+    assert_eq!(stage.doctor(""), expect(0, "address_fails"));
 }
 
 #[test]

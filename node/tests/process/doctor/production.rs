@@ -1,6 +1,6 @@
 //! The production readiness findings of `curfew doctor`, and how commands find their node.
 
-use crate::node::{OperatedNode, TestFolders, text};
+use crate::node::{OperatedNode, TestFolders, run_curfew, text};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use test_support::http::HttpConnection;
@@ -130,6 +130,39 @@ fn doctor_says_when_it_has_no_key() {
         open.run(&["doctor", "--key-file", text(&key_file)], 0)
             .contains("Healthy")
     );
+}
+
+#[test]
+fn issuer_of_a_lost_machine_is_reported_after_a_restore() {
+    let home = TestFolders::new();
+    let old = OperatedNode::start(&home, "old", &[]);
+    let (issuer, backup) = (format!("http://{}", old.node.api), home.path("backup"));
+    old.run(&["policy", "set", &format!("issuer={issuer}")], 0);
+    old.run(&["backup", "--out", text(&backup)], 0);
+    let data_dir = home.with_secret("new", &old.node.data_dir.join("cluster.secret"));
+    let key_file = old.node.data_dir.join("root.key");
+    drop(old);
+
+    run_curfew(
+        &["restore", text(&backup), "--data-dir", text(&data_dir)],
+        true,
+    );
+    let new = OperatedNode::start(&home, "new", &[]);
+    let finding = new.finding("address_fails").expect("a finding").to_string();
+    assert!(
+        finding.contains(&issuer) && finding.contains("curfew policy set issuer="),
+        "{finding}"
+    );
+
+    // The first URL is a member's address. The second one has to be probed.
+    for host in ["127.0.0.1", "localhost"] {
+        let setting = format!("issuer=http://{host}:{}", new.node.api.port());
+        new.run(
+            &["policy", "set", &setting, "--key-file", text(&key_file)],
+            0,
+        );
+        new.wait_without("address_fails");
+    }
 }
 
 #[test]

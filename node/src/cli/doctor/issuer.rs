@@ -1,0 +1,63 @@
+//! Checks that the JWT issuer's URL leads to a running server. The issuer is replicated state, so
+//! it keeps pointing to the old machine after a restore at a new address.
+
+use super::probe::{self, Probe, ProbeFault, Protocol};
+use crate::cli::client::target::ListenerUrl;
+use crate::cli::client::trust::ServerTrust;
+use curfew_consensus::raft::is_loopback;
+use curfew_http::types::{Check, Finding};
+use curfew_server::config::Config;
+
+/// Reads the issuer from the node's response in `asked`. A response to a request without an API key
+/// omits the issuer, so it then comes from the public metadata of a working `api` listener.
+pub(super) fn find(asked: &Probe, probes: &[Probe], trust: &ServerTrust) -> Option<String> {
+    if let Some(key) = &asked.checkup.as_ref()?.checkup.key {
+        return key.issuer.clone();
+    }
+    let is_working = |probe: &&Probe| probe.protocol == Protocol::Http && probe.fault.is_none();
+    let api = probes.iter().find(is_working)?;
+    probe::issuer(ListenerUrl::new(&api.address, "api.advertise", trust).ok()?)
+}
+
+pub(super) fn check(issuer: &str, asked: &Probe, trust: &ServerTrust) -> Option<Finding> {
+    let issuer = to_probe(issuer, asked)?;
+    let server = ListenerUrl::new(issuer, "the issuer", trust).ok()?;
+    // Any other result shows that a server is running, such as a proxy with its own certificate.
+    let Err(ProbeFault::Unreachable(why)) = probe::public_keys(&server) else {
+        return None;
+    };
+    let finding = Check::AddressFails
+        .found(
+            format!("The JWT issuer {issuer} cannot be reached: {why}"),
+            "Services that fetch the public keys from the issuer cannot verify JWTs, and identity providers cannot deliver logouts to it.",
+        )
+        .step("If this is a DNS name or a load balancer, point it to the current nodes, and check that this machine can reach it.")
+        .step("If that machine is gone, for example after a restore at a new address, run `curfew policy set issuer=URL` with the URL of a current node or load balancer. Then update CURFEW_ISSUER in each application, and the logout URL at each identity provider.");
+    Some(finding)
+}
+
+/// Returns the issuer if a probe from this machine would be meaningful. Other findings cover the
+/// members' addresses, and the default issuer is a placeholder that ignores the `api` port.
+pub(super) fn to_probe<'a>(issuer: &'a str, asked: &Probe) -> Option<&'a str> {
+    let checkup = &asked.checkup.as_ref()?.checkup;
+    let (address, nodes) = (host_and_port(issuer)?, &checkup.nodes);
+    let is_member = nodes
+        .iter()
+        .any(|node| node.api.eq_ignore_ascii_case(&address));
+    let is_local_cluster = is_loopback(&host_and_port(&asked.address)?)
+        && nodes
+            .iter()
+            .all(|node| node.is_on_same_machine && is_loopback(&node.api));
+    let is_default = issuer == Config::default().issuer_at_init();
+    (!is_member && !is_default && (is_local_cluster || !is_loopback(&address))).then_some(issuer)
+}
+
+fn host_and_port(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split('/').next()?;
+    Some(match scheme {
+        _ if authority.contains(':') && !authority.ends_with(']') => authority.to_owned(),
+        "https" => format!("{authority}:443"),
+        _ => format!("{authority}:80"),
+    })
+}
