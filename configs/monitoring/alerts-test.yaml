@@ -26,6 +26,8 @@ tests:
       - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "7200x120"}
       - {series: 'curfew_backup_lag_seconds{job="curfew", instance="node-1"}', values: "60x120"}
       - {series: 'curfew_backup_gap{job="curfew", instance="node-1"}', values: "1x120"}
+      - {series: 'curfew_other_cluster_seen{job="curfew", instance="node-1", old="this"}', values: "0x120"}
+      - {series: 'curfew_other_cluster_seen{job="curfew", instance="node-1", old="other"}', values: "0x100 1x2 0x16"}
       # A test starts at time 0, so the last backup was 27 hours earlier.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-97200x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "0x100 1x19"}
@@ -133,23 +135,31 @@ tests:
             exp_annotations:
               summary: "No node in curfew has created a backup in the last 25 hours."
               description: "Run `curfew backup --out FILE` now. If backups are scheduled, check `journalctl -u curfew` to see why they failed."
-              runbook: docs/run/backup.md#watch-it
+              runbook: docs/run/backup.md#monitor-backups
       - alertname: CurfewBackupLags
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "node-1 has not written the revocation log to its backup destination for more than 30 seconds."
-              description: "A restore would undo any later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
-              runbook: docs/run/backup.md#watch-it
+              summary: "node-1 reports that the backup archive is more than 30 seconds behind."
+              description: "A restore would lose later logins and undo later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
+              runbook: docs/run/backup.md#monitor-backups
       - alertname: CurfewBackupHasGap
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: curfew, instance: node-1}
             exp_annotations:
-              summary: "The revocation log at the backup destination of node-1 has a gap after the latest backup."
-              description: "A restore would not be able to keep sessions active. The node creates a new backup automatically; if that fails, check `journalctl -u curfew`."
-              runbook: docs/run/backup.md#watch-it
+              summary: "The archive in the backup destination of node-1 has a gap."
+              description: "A restore would not be able to keep sessions active. The node repairs the archive automatically; if that fails, check `journalctl -u curfew`."
+              runbook: docs/run/backup.md#monitor-backups
+      - alertname: CurfewTwoClusters
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: curfew, instance: node-1, old: other}
+            exp_annotations:
+              summary: "node-1 has detected a second cluster. Old cluster: other."
+              description: "Revocations in one cluster do not reach the other. Run `curfew doctor` to see both cluster IDs, and stop the old cluster."
+              runbook: docs/run/disaster-recovery.md#two-clusters-are-running
       - alertname: CurfewConnectionsFull
         eval_time: 10m
         exp_alerts:

@@ -106,25 +106,34 @@ groups:
         annotations:
           summary: "No node in {{ $labels.job }} has created a backup in the last 25 hours."
           description: "Run `curfew backup --out FILE` now. If backups are scheduled, check `journalctl -u curfew` to see why they failed."
-          runbook: docs/run/backup.md#watch-it
+          runbook: docs/run/backup.md#monitor-backups
 
       - alert: CurfewBackupLags
         expr: curfew_backup_lag_seconds > 30
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has not written the revocation log to its backup destination for more than 30 seconds."
-          description: "A restore would undo any later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
-          runbook: docs/run/backup.md#watch-it
+          summary: "{{ $labels.instance }} reports that the backup archive is more than 30 seconds behind."
+          description: "A restore would lose later logins and undo later logouts. Run `curfew doctor` to see why the node cannot write to its backup directory or bucket."
+          runbook: docs/run/backup.md#monitor-backups
 
       - alert: CurfewBackupHasGap
         expr: curfew_backup_gap == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The revocation log at the backup destination of {{ $labels.instance }} has a gap after the latest backup."
-          description: "A restore would not be able to keep sessions active. The node creates a new backup automatically; if that fails, check `journalctl -u curfew`."
-          runbook: docs/run/backup.md#watch-it
+          summary: "The archive in the backup destination of {{ $labels.instance }} has a gap."
+          description: "A restore would not be able to keep sessions active. The node repairs the archive automatically; if that fails, check `journalctl -u curfew`."
+          runbook: docs/run/backup.md#monitor-backups
+
+      - alert: CurfewTwoClusters
+        expr: max_over_time(curfew_other_cluster_seen[5m]) == 1
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has detected a second cluster. Old cluster: {{ $labels.old }}."
+          description: "Revocations in one cluster do not reach the other. Run `curfew doctor` to see both cluster IDs, and stop the old cluster."
+          runbook: docs/run/disaster-recovery.md#two-clusters-are-running
 
       - alert: CurfewConnectionsFull
         expr: increase(curfew_connections_closed_total{reason="full"}[5m]) > 0

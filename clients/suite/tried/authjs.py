@@ -7,7 +7,10 @@ from tried.journey import Application, Browser
 from tried.provider import Provider
 from tried.site import Site, Store
 
-FLAGS = "--plain 'user:*' --except 'user:session:*' --plain 'user:session:by-user-id:*' --plain 'authenticator:*'"
+FLAGS = (
+    "--plain 'user:*' --except 'user:session:*' --except 'user:token:*' "
+    "--plain 'user:session:by-user-id:*' --plain 'authenticator:*'"
+)
 
 
 class Shop(Application):

@@ -21,7 +21,7 @@ def behind_haproxy(site: Site) -> Store:
     text = (ROOT / "configs/haproxy-redis.cfg").read_text().replace("default-server check ", tls)
     # On a busy machine, a debug build needs longer for the TLS handshake of a health check.
     file.write_text(re.sub(r"\b\d+ms\b", "2s", text))
-    addresses = re.findall(r"Redis at (\S+) answers", site.doctor())
+    addresses = re.findall(r"Redis at (\S+) responds", site.doctor())
     nodes = {f"NODE_{number}": address for number, address in enumerate(addresses, 1)}
     site.launch(["haproxy", "-f", file], {**nodes, "LISTEN": f"127.0.0.1:{port}", "CURFEW_API_KEY": key}, port)
 

@@ -19,6 +19,14 @@ impl Nodes {
         Self(TestCluster::formed_as(plan(options, count).redis(&[])))
     }
 
+    pub(crate) fn form_with_backups(options: &BenchOptions, count: u64, destination: &str) -> Self {
+        let cluster = TestCluster::planned(plan(options, count).redis(&[]));
+        (1..=count).for_each(|id| cluster.sets(id, "CURFEW__BACKUP__DIRECTORY", destination));
+        cluster.start_all();
+        cluster.all_fresh();
+        Self(cluster)
+    }
+
     pub(crate) fn form_calling_loopback(options: &BenchOptions, count: u64) -> Self {
         Self(TestCluster::formed_as(
             plan(options, count).settings(ALLOW_LOOPBACK),

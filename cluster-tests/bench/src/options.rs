@@ -19,6 +19,8 @@ pub(crate) enum Row {
     Verifiers,
     Provider,
     Store,
+    Archive,
+    Restore,
     Express,
     Failover,
     Regions,

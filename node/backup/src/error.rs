@@ -20,11 +20,14 @@ pub enum BackupError {
     /// The bytes of the backup have changed since it was written.
     #[error("is damaged: copy it again, or use another backup")]
     Damaged,
+    /// The file is intact, but it is not the archive file that its name specifies.
+    #[error("does not match its name, so it was copied or renamed")]
+    Misplaced,
     /// The backup is encrypted under a cluster secret that the settings do not have. Holds the id
     /// of that secret.
     #[error(
-        "is encrypted with the cluster secret {0}, which the settings do not have: set CURFEW_CLUSTER_SECRET or cluster.secret_file to that secret, \
-         or put it into the file cluster.secret of the data directory, or name it with --secret-file. A file can have several secrets, one in each line"
+        "is encrypted with the cluster secret {0}, which is not configured: provide it with --secret-file, \
+         CURFEW_CLUSTER_SECRET, cluster.secret_file, or cluster.secret in the data directory (one secret per line)"
     )]
     UnknownSecret(String),
     /// The backup is encrypted under a passphrase, but none was given.

@@ -26,10 +26,10 @@ pub struct BackupHeader {
     pub cluster: ClusterId,
     /// The index of the last log entry that it contains.
     pub index: LogIndex,
-    /// Only in a part: it has what ended after this index, up to `index`.
+    /// The file covers the log entries after this index, up to `index`. `None` in a full backup.
     pub after: Option<LogIndex>,
-    /// When it was made, by cluster time. In a part: all that was acknowledged before this time has
-    /// an index up to `index`.
+    /// The cluster time at which a full backup was created. In other files, every write that was
+    /// acknowledged before this time is at or below `index`.
     pub at: Timestamp,
     /// Only in a scheduled backup: names the CA, the cluster secret and the format level of its time. It
     /// is only compared.

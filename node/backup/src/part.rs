@@ -1,5 +1,6 @@
 //! The content of a revocation log file: what ended between two log indexes. It uses the backup
 //! file format, with the index range in the header and one JSON object per line as its content.
+//! Only version 0.2.0 wrote these files.
 
 use super::ExportPart;
 use curfew_model::as_text::AsText;
@@ -15,23 +16,4 @@ pub struct EndedStep {
     pub without_user: Option<Vec<AsText<SessionId>>>,
     /// The logouts at providers, as the state encodes them.
     pub provider_logouts: Vec<Vec<u8>>,
-}
-
-impl EndedStep {
-    /// Whether a session has ended or changed, or may have.
-    #[must_use]
-    pub fn ends_sessions(&self) -> bool {
-        !self.export.revocations.is_empty()
-            || self.export.early_ends.iter().any(|it| !it.is_empty())
-            || !self.export.sessions.is_empty()
-            || !self.provider_logouts.is_empty()
-            || self.without_user.iter().any(|it| !it.is_empty())
-            || self.is_coarse()
-    }
-
-    /// Whether a restore must end sessions that may be active. A new backup avoids that.
-    #[must_use]
-    pub fn is_coarse(&self) -> bool {
-        self.export.stored_sessions_below.is_some() || self.without_user.is_none()
-    }
 }

@@ -4,14 +4,13 @@ use super::key::ChunkPlace;
 use super::{BackupHeader, BackupKey, CHUNK_BYTES};
 use aws_lc_rs::digest::{Context, SHA256};
 use miniz_oxide::deflate::compress_to_vec;
-use std::ffi::OsString;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// A fast level of DEFLATE. Most bytes of a session are random, so higher levels save little.
-const LEVEL: u8 = 2;
+/// The fastest level of DEFLATE. Most bytes of a session are random, so higher levels save little.
+const LEVEL: u8 = 1;
 
 /// Writes a backup of a snapshot. Each call of `to.write_all` passes at most one chunk, and only a
 /// few chunks are in memory, however long the snapshot is.
@@ -75,9 +74,14 @@ impl NewBackupFile {
     /// [`io::ErrorKind::WouldBlock`] if another process writes this backup now; otherwise the error
     /// of the file system.
     pub fn create(path: &Path) -> io::Result<Self> {
-        let mut part = OsString::from(path);
-        part.push(".part");
-        let part = PathBuf::from(part);
+        Self::create_as(path, path.with_added_extension("part"))
+    }
+
+    /// Like [`Self::create`], with `part` as the temporary name.
+    ///
+    /// # Errors
+    /// Same as [`Self::create`].
+    pub fn create_as(path: &Path, part: PathBuf) -> io::Result<Self> {
         let file = File::options()
             .write(true)
             .create(true)

@@ -32,7 +32,6 @@ pub use starting::StartProgress;
 
 // A scheduled backup is made like one that is requested.
 pub use routes::admin::backup::{begin_backup, note_backup};
-pub use routes::admin::export::{NoStep, StepCursor, next_step};
 
 // The page of the demo shows the same programs as the console.
 pub use routes::console::page::console_file;

@@ -1,22 +1,20 @@
-//! `curfew backup` and `curfew backup check`.
+//! `curfew backup` and its subcommands.
 
 use super::Console;
-use super::args::{BackupArgs, BackupVerb, PassphraseArgs};
+use super::args::{BackupArgs, BackupSettingsArgs, BackupVerb, PassphraseArgs};
+use super::backup_source::{BackupSource, open_of_cluster, progress, warn};
 use super::client::http::NodeClient;
 use super::client::target::read_text;
 use super::error::CliError;
-use super::newest_backup::{OpenedBackup, open_newest, progress};
 use super::terminal::ask;
 use super::terminal::show;
-use curfew_backup::{self as backup, BackupError, BackupHeader, Protection};
+use curfew_archive::Gaps;
+use curfew_backup::{self as backup, Backup, BackupError, BackupHeader, Protection};
 use curfew_crypto::secret::hex;
 use curfew_http::types::{BackupRequest, StoredRequest};
-use curfew_model::domain::Timestamp;
-use curfew_platform::clock::Clock;
-use curfew_server::boot::{
-    BackupFiles, BootError, Exported, count_encrypted, end_by_parts, read_backup,
-};
-use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config};
+use curfew_model::domain::ClusterId;
+use curfew_server::boot::{BackupFiles, BootError, RestorePoint, count_encrypted, read_backup};
+use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config, NodeSecrets};
 use curfew_service::rewrap::EncryptedCount;
 use curfew_state::State;
 use serde_json::{Map, Value, json};
@@ -29,19 +27,109 @@ pub(super) fn run(console: &mut Console<'_>, args: BackupArgs) -> Result<(), Cli
     match &args.verb {
         Some(BackupVerb::Check {
             file,
-            secret_file,
-            serve,
+            cluster,
+            settings,
             passphrase,
         }) => {
-            let mut config = serve.load_local()?;
-            if let Some(file) = secret_file {
-                refuse_secret_in_variable()?;
-                config.cluster.secret_file = Some(file.clone());
-            }
-            check(console, file, &config, passphrase, is_json)
+            let config = settings.load()?;
+            let check = Check {
+                files: BackupFiles::new(config.backup.s3()),
+                secrets: &config.secrets()?,
+                passphrase,
+                is_json,
+                facts: Vec::new(),
+            };
+            check.run(console, file, *cluster)
+        }
+        Some(BackupVerb::List {
+            destination,
+            settings,
+        }) => list(console, &settings.load()?, destination.as_deref(), is_json),
+        Some(BackupVerb::Delete {
+            destination,
+            cluster,
+            yes,
+            settings,
+        }) => {
+            delete(console, &settings.load()?, destination, *cluster, *yes)?;
+            show(
+                console,
+                vec![("deleted_cluster", json!(cluster.to_string()))],
+                is_json,
+            )
         }
         None => make(console, &args),
     }
+}
+
+impl BackupSettingsArgs {
+    fn load(&self) -> Result<Config, CliError> {
+        let mut config = self.serve.load_local()?;
+        if let Some(file) = &self.secret_file {
+            refuse_secret_in_variable()?;
+            config.cluster.secret_file = Some(file.clone());
+        }
+        Ok(config)
+    }
+}
+
+fn list(
+    console: &mut Console<'_>,
+    config: &Config,
+    path: Option<&Path>,
+    is_json: bool,
+) -> Result<(), CliError> {
+    let path = path.or(config.backup.directory.as_deref()).ok_or_else(|| {
+        CliError::Usage("backup.directory is not set: specify a directory or bucket".to_owned())
+    })?;
+    let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
+    let source = BackupSource::read(console, &files, path, &secrets)?;
+    let current = source
+        .inventory
+        .current()
+        .map(|cluster| cluster.id.to_string());
+    if is_json {
+        return console
+            .print(&json!({"clusters": source.summaries(), "default": current}).to_string());
+    }
+    console.print(&source.table())?;
+    console.note(&match current {
+        Some(id) => format!("a restore would select cluster {id}"),
+        None if source.inventory.clusters.is_empty() => "no backups were found".to_owned(),
+        None => "a restore would require --cluster ID".to_owned(),
+    });
+    Ok(())
+}
+
+fn delete(
+    console: &mut Console<'_>,
+    config: &Config,
+    path: &Path,
+    id: ClusterId,
+    is_confirmed: bool,
+) -> Result<(), CliError> {
+    let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
+    let source = BackupSource::read(console, &files, path, &secrets)?;
+    let (cluster, inventory) = (source.choose(Some(id))?, &source.inventory);
+    let has_alternative = inventory
+        .clusters
+        .iter()
+        .any(|other| other.id != id && !other.backups.is_empty());
+    if !has_alternative || inventory.current().is_some_and(|current| current.id == id) {
+        return Err(CliError::Refused(format!(
+            "a restore still depends on the files of cluster {id}, so nothing was deleted. Wait until its successor has a full backup in {}",
+            path.display()
+        )));
+    }
+    source.require_stopped(console, id)?;
+    if !is_confirmed {
+        let question = format!(
+            "{}This permanently deletes all backups of cluster {id}.",
+            source.table()
+        );
+        ask::confirm(console, &question)?;
+    }
+    Ok(source.destination.delete(cluster)?)
 }
 
 /// The variable would win over `--secret-file`.
@@ -144,9 +232,23 @@ impl PassphraseArgs {
         }
     }
 
+    /// Decrypts and loads a full backup.
+    pub(super) fn decrypt(
+        &self,
+        console: &mut Console<'_>,
+        secrets: &NodeSecrets,
+        backup: Backup,
+        path: &Path,
+    ) -> Result<RestorePoint, CliError> {
+        let header = backup.header().clone();
+        let passphrase = self.for_backup(console, &header)?;
+        let state = read_backup(secrets, path, backup, passphrase.as_deref())?;
+        Ok(RestorePoint::from_backup(&header, state))
+    }
+
     /// Reads the passphrase of an existing backup, or asks for it on a terminal. `None` if the
     /// backup needs none.
-    pub(super) fn for_backup(
+    fn for_backup(
         &self,
         console: &mut Console<'_>,
         header: &BackupHeader,
@@ -163,74 +265,96 @@ impl PassphraseArgs {
     }
 }
 
-fn check(
-    console: &mut Console<'_>,
-    path: &Path,
-    config: &Config,
-    passphrase: &PassphraseArgs,
+/// `curfew backup check`.
+struct Check<'a> {
+    files: BackupFiles,
+    secrets: &'a NodeSecrets,
+    passphrase: &'a PassphraseArgs,
     is_json: bool,
-) -> Result<(), CliError> {
-    let files = BackupFiles::new(config.backup.s3());
-    let OpenedBackup {
-        backup,
-        file,
-        place,
-    } = open_newest(console, &files, path, passphrase)?;
-    let header = backup.header().clone();
-    let read = passphrase
-        .for_backup(console, &header)
-        .and_then(|passphrase| {
-            let secrets = config.secrets()?;
-            Ok((
-                read_backup(&secrets, &file, backup, passphrase.as_deref())?,
-                secrets,
-            ))
-        });
-    let mut facts = facts(
-        &files,
-        &file,
-        &header,
-        read.as_ref().ok().map(|it| &it.0),
-        is_json,
-    );
-    let checked = read.and_then(|(mut state, secrets)| {
-        let encrypted = count_encrypted(&secrets, &state)?;
-        if let Some(place) = &place {
-            let now = Timestamp(Clock::system().wall_ms());
-            let ended = end_by_parts(&mut state, &header, (&files, place), &secrets, now)?;
-            facts.push((
-                "logouts_until",
-                json!(ended.as_ref().map(|it| it.until.to_string())),
-            ));
-            facts.push((
-                "sessions_that_stay",
-                json!(ended.as_ref().map_or(0, |it| it.kept)),
-            ));
-            warn_about_parts(console, ended.as_ref());
-        }
-        Ok(encrypted)
-    });
-    // The header is useful even if the rest cannot be decrypted.
-    show(console, facts, is_json)?;
-    let encrypted = checked?;
-    let unreadable: Vec<_> = encrypted
-        .iter()
-        .filter_map(EncryptedCount::unreadable_text)
-        .collect();
-    if !unreadable.is_empty() {
-        console.note(&format!(
-            "the backup is intact, but a restore that keeps the sessions needs more cluster secrets:\n{}",
-            unreadable.join("\n")
-        ));
-    } else if !is_json {
-        console.note("the backup is intact and fully readable");
-    }
-    Ok(())
+    facts: Vec<(&'static str, Value)>,
 }
 
-pub(super) fn warn_about_parts(console: &mut Console<'_>, ended: Option<&Exported>) {
-    for warning in ended.iter().flat_map(|it| &it.warnings) {
-        console.note(&show::clean(&format!("warning: {warning}")));
+impl Check<'_> {
+    fn run(
+        mut self,
+        console: &mut Console<'_>,
+        path: &Path,
+        cluster: Option<ClusterId>,
+    ) -> Result<(), CliError> {
+        let checked = if self.files.is_destination(path) {
+            self.read_destination(console, path, cluster)
+        } else {
+            let backup = open_of_cluster(&self.files, path, cluster)?;
+            self.read_file(console, backup, path)
+        };
+        // The header is useful even if the rest cannot be decrypted.
+        if !self.facts.is_empty() {
+            show(console, self.facts, self.is_json)?;
+        }
+        let encrypted = count_encrypted(self.secrets, &checked?.state)?;
+        let unreadable: Vec<_> = encrypted
+            .iter()
+            .filter_map(EncryptedCount::unreadable_text)
+            .collect();
+        if !unreadable.is_empty() {
+            console.note(&format!(
+                "the backup is intact, but a restore that keeps the sessions needs more cluster secrets:\n{}",
+                unreadable.join("\n")
+            ));
+        } else if !self.is_json {
+            console.note("the backup is intact and fully readable");
+        }
+        Ok(())
+    }
+
+    fn read_file(
+        &mut self,
+        console: &mut Console<'_>,
+        backup: Backup,
+        path: &Path,
+    ) -> Result<RestorePoint, CliError> {
+        let header = backup.header().clone();
+        let point = self.passphrase.decrypt(console, self.secrets, backup, path);
+        let state = point.as_ref().ok().map(|point| &point.state);
+        self.facts = facts(&self.files, path, &header, state, self.is_json);
+        point
+    }
+
+    /// Checks the newest full backup, and then everything else that a restore would read.
+    fn read_destination(
+        &mut self,
+        console: &mut Console<'_>,
+        path: &Path,
+        cluster: Option<ClusterId>,
+    ) -> Result<RestorePoint, CliError> {
+        let source = BackupSource::read(console, &self.files, path, self.secrets)?;
+        let cluster = source.choose(cluster)?;
+        let newest = source.open_newest(console, cluster, self.passphrase)?;
+        let newest = newest
+            .map(|(backup, file)| self.read_file(console, backup, &file))
+            .transpose()?;
+        let mut point = if cluster.archived_at.is_some() {
+            drop(newest);
+            let point = RestorePoint::from_archive(&source.destination, cluster, Gaps::Refuse)?;
+            self.facts.extend([
+                ("archive_position", json!(point.position.to_string())),
+                ("archive_digest", json!(hex(&point.state.digest()))),
+            ]);
+            point
+        } else {
+            newest.ok_or_else(|| source.no_backup(cluster))?
+        };
+        point.apply_revocations(&source.destination, &source.inventory)?;
+        let until = point.revocations_until;
+        self.facts.extend([
+            ("logouts_until", json!(until.map(|until| until.to_string()))),
+            (
+                "sessions_that_stay",
+                json!(until.map_or(0, |_| point.active_sessions())),
+            ),
+        ]);
+        warn(console, &point.warnings);
+        Ok(point)
     }
 }
 

@@ -9,6 +9,7 @@
 pub(crate) mod admin;
 mod args;
 mod backup;
+mod backup_source;
 mod bench;
 mod check;
 pub(crate) mod client;
@@ -21,7 +22,6 @@ mod help_files;
 mod import;
 mod interrupt;
 mod join;
-mod newest_backup;
 mod recover;
 mod restore;
 mod revocations;

@@ -2,18 +2,15 @@
 
 use super::Console;
 use super::args::{RestoreArgs, ServeArgs};
-use super::backup::{refuse_secret_in_variable, warn_about_parts};
+use super::backup::refuse_secret_in_variable;
+use super::backup_source::{BackupSource, open_of_cluster, warn};
 use super::error::CliError;
 use super::files;
-use super::newest_backup::{OpenedBackup, open_newest};
 use super::terminal::ask;
 use super::terminal::show::clean;
-use curfew_model::domain::Timestamp;
-use curfew_platform::clock::Clock;
-use curfew_server::boot::restore;
+use curfew_archive::Gaps;
 use curfew_server::boot::{
-    BackupFiles, Exported, KeptState, Restored, RestoredCa, can_restore, end_by_parts,
-    end_exported, read_backup,
+    BackupFiles, KeptState, RestorePoint, Restored, RestoredCa, can_restore, restore,
 };
 use curfew_server::config::{
     CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,
@@ -57,35 +54,29 @@ fn run_as_owner(
     can_restore(config)?;
     let found = secrets(config, args.secret_file.as_deref())?;
     let files = BackupFiles::new(config.backup.s3());
-    let OpenedBackup {
-        backup,
-        file,
-        place,
-    } = open_newest(console, &files, &args.file, &args.passphrase)?;
-    let header = backup.header().clone();
-    if place.is_some() {
-        console.note(&clean(&format!(
-            "the newest intact backup is {}, of the cluster {}, made at {}",
-            file.display(),
-            header.cluster,
-            header.at
-        )));
-    }
-    let passphrase = args.passphrase.for_backup(console, &header)?;
-    let mut state = read_backup(&found, &file, backup, passphrase.as_deref())?;
-    let now = Timestamp(Clock::system().wall_ms());
-    let kept = match args.revocations.as_ref().or(place.as_ref()) {
-        _ if args.accept_resurrection => KeptState::Everything,
-        None => KeptState::Nothing,
-        Some(path) if files.is_place(path) => {
-            let ended = end_by_parts(&mut state, &header, (&files, path), &found, now)?;
-            confirm(console, ended, args.yes)?
+    let (point, source) = load(console, args, &files, &found)?;
+    let (old, at) = (point.position.cluster, point.at);
+    let fence = match (args.replace, &source) {
+        (false, _) => None,
+        (true, Some(source)) => {
+            source.require_stopped(console, old)?;
+            Some((
+                source.destination.archive(old),
+                source.choose(Some(old))?.latest.clone(),
+            ))
         }
-        Some(export) => confirm(
-            console,
-            Some(end_exported(&mut state, &header, export, now)?),
-            args.yes,
-        )?,
+        (true, None) => {
+            let why = "--replace needs the backup destination: restore from the directory or bucket, or pass it to --revocations";
+            return Err(CliError::Usage(why.to_owned()));
+        }
+    };
+    warn(console, &point.warnings);
+    let kept = if args.accept_resurrection {
+        KeptState::Everything
+    } else if source.is_some() || args.revocations.is_some() {
+        confirm(console, &point, args.yes || args.drill)?
+    } else {
+        KeptState::Nothing
     };
     let prepare = |data_dir: &Path| {
         if let Some(file) = &args.secret_file {
@@ -98,55 +89,136 @@ fn run_as_owner(
         }
         serve.flags().kept().keep_all(data_dir)
     };
-    let Restored {
-        cluster,
-        sessions: census,
-        root_key,
-        encrypted,
-        ca,
-        webhooks,
-        plain_values,
-    } = restore(config, found, &header, state, kept, &prepare)?;
-    let data_dir = config.node.data_dir.display();
+    let restored = restore(config, found, point, kept, args.drill, &prepare)?;
+    let (data_dir, cluster) = (config.node.data_dir.display(), restored.cluster);
     console.print(&format!(
-        "{data_dir} has the new cluster {cluster}, with the state of {}",
-        header.at
+        "{data_dir} has the new cluster {cluster}, with the state as of {at}"
     ))?;
-    let visitors = match census.visitors {
-        0 => String::new(),
-        visitors => format!(", {visitors} of them of visitors"),
-    };
-    let sessions = census.sessions;
-    console.note(&match kept {
-        KeptState::Nothing => format!(
-            "the sessions of the backup have ended ({sessions} were active{visitors}), so users must log in again; API keys that were revoked after the \
-             backup are valid again: revoke them again"
-        ),
-        KeptState::Sessions(until) => format!("sessions and API keys that ended in the cluster {} until {until} stay ended; revoke again what you have revoked later", header.cluster),
-        KeptState::Everything | KeptState::Applied(_) => format!(
-            "the sessions of the backup stay active ({sessions}{visitors}); sessions, API keys and signing keys that were revoked after the backup are valid \
-             again: revoke them again"
-        ),
-    });
-    if place.is_some() {
-        let old = header.cluster;
-        console.note(&format!("no node deletes the files of the old cluster {old}: delete them when the new one has its own backups"));
-    }
-    warn_of_unreadable(console, &encrypted, &ca);
-    tell_of_paused(console, &webhooks);
-    tell_of_plain(console, plain_values);
-    if let RestoredCa::Kept(name) = &ca {
+    let flags = serve.typed();
+    describe(console, restored, kept, &flags);
+    if args.drill {
         console.note(&format!(
-            "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
+            "the drill succeeded. This copy never fences cluster {old} or writes to its backups\n\
+             to inspect the copy, run `curfew serve{flags}`; afterward, delete {data_dir}"
+        ));
+        return Ok(());
+    }
+    if let Some((archive, latest)) = fence {
+        archive.mark_replaced(cluster, &latest).map_err(|error| {
+            CliError::Failed(format!(
+                "the data was restored, but the old cluster is not fenced: {error}. To fence it, fix that problem, empty {data_dir}, and restore again"
+            ))
+        })?;
+        console.note(&format!(
+            "the old cluster {old} is fenced: its nodes stop serving when they read {}",
+            archive.marker_path().display()
+        ));
+    } else {
+        console.note(&format!(
+            "warning: the old cluster {old} is not fenced, because --replace was not specified. Make sure that its nodes cannot start again"
         ));
     }
-    let flags = serve.typed();
-    console.note(&root_key_is(root_key, &flags));
     console.note(&format!(
         "{}\nthen other machines can join: `curfew cluster invite`",
         next_start(&flags)
     ));
     Ok(())
+}
+
+/// Reads the state and applies the later revocations. Also returns the destination, if the command
+/// specifies one.
+fn load<'a>(
+    console: &mut Console<'_>,
+    args: &RestoreArgs,
+    files: &BackupFiles,
+    secrets: &'a NodeSecrets,
+) -> Result<(RestorePoint, Option<BackupSource<'a>>), CliError> {
+    let (mut point, mut source) = if files.is_destination(&args.file) {
+        let source = BackupSource::read(console, files, &args.file, secrets)?;
+        (load_latest(console, args, &source, secrets)?, Some(source))
+    } else {
+        let backup = open_of_cluster(files, &args.file, args.cluster)?;
+        (
+            args.passphrase
+                .decrypt(console, secrets, backup, &args.file)?,
+            None,
+        )
+    };
+    match &args.revocations {
+        Some(path) if files.is_destination(path) => {
+            source = Some(BackupSource::read(console, files, path, secrets)?)
+        }
+        Some(export) => {
+            point.apply_export(export)?;
+            return Ok((point, source));
+        }
+        None => {}
+    }
+    if let Some(source) = source.as_ref().filter(|_| !args.accept_resurrection) {
+        point.apply_revocations(&source.destination, &source.inventory)?;
+    }
+    Ok((point, source))
+}
+
+fn load_latest(
+    console: &mut Console<'_>,
+    args: &RestoreArgs,
+    source: &BackupSource<'_>,
+    secrets: &NodeSecrets,
+) -> Result<RestorePoint, CliError> {
+    let cluster = source.choose(args.cluster)?;
+    // `--revocations` always applies to a full backup.
+    if cluster.archived_at.is_some() && args.revocations.is_none() {
+        let gaps = if args.accept_resurrection {
+            Gaps::Accept
+        } else {
+            Gaps::Refuse
+        };
+        let point = RestorePoint::from_archive(&source.destination, cluster, gaps)?;
+        console.note(&format!(
+            "verified the archive of cluster {}: it contains every write acknowledged before {}",
+            cluster.id, point.at
+        ));
+        return Ok(point);
+    }
+    let newest = source.open_newest(console, cluster, &args.passphrase)?;
+    let (backup, file) = newest.ok_or_else(|| source.no_backup(cluster))?;
+    console.note(&clean(&format!(
+        "the newest intact backup of cluster {} is {}, created at {}",
+        cluster.id,
+        file.display(),
+        backup.header().at
+    )));
+    args.passphrase.decrypt(console, secrets, backup, &file)
+}
+
+/// Explains how the new cluster differs from the old one.
+fn describe(console: &mut Console<'_>, restored: Restored, kept: KeptState, flags: &str) {
+    let sessions = restored.sessions.sessions;
+    let anonymous = match restored.sessions.visitors {
+        0 => String::new(),
+        count => format!(", {count} of them anonymous"),
+    };
+    console.note(&match kept {
+        KeptState::Nothing => format!(
+            "all sessions were revoked ({sessions} were active{anonymous}), so users must log in again. API keys that \
+             were revoked after the backup are valid again: revoke them again"
+        ),
+        KeptState::Sessions(until) => format!("repeat any revocations that you made after {until}"),
+        KeptState::Everything | KeptState::Applied(_) => format!(
+            "all sessions stay active ({sessions}{anonymous}). Sessions, API keys, and signing keys that were revoked \
+             after the backup are valid again: revoke them again"
+        ),
+    });
+    warn_of_unreadable(console, &restored.encrypted, &restored.ca);
+    tell_of_paused(console, &restored.webhooks);
+    tell_of_plain(console, restored.plain_values);
+    if let RestoredCa::Kept(name) = &restored.ca {
+        console.note(&format!(
+            "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
+        ));
+    }
+    console.note(&root_key_is(restored.root_key, flags));
 }
 
 /// The secrets of the settings, or with the cluster secret of `--secret-file`.
@@ -204,7 +276,7 @@ pub(super) fn tell_of_paused(console: &mut Console<'_>, webhooks: &[String]) {
 pub(super) fn tell_of_plain(console: &mut Console<'_>, kept: Option<u64>) {
     if let Some(kept) = kept {
         console.note(&format!(
-            "the plain values with a lifetime are dropped, so that no used token among them returns; {kept} without one stay, and may be outdated"
+            "non-session values with a TTL were deleted, so that used one-time tokens cannot return; {kept} without a TTL were kept"
         ));
     }
 }
@@ -240,41 +312,43 @@ pub(super) fn next_start(flags: &str) -> String {
     format!("next{variable}:\n  curfew serve{flags}")
 }
 
-/// Says what has ended since the backup, and lets the operator confirm. `None`: nothing says that.
+/// Shows what the restore would keep, and asks the operator to confirm.
 fn confirm(
     console: &mut Console<'_>,
-    ended: Option<Exported>,
+    point: &RestorePoint,
     is_confirmed: bool,
 ) -> Result<KeptState, CliError> {
-    warn_about_parts(console, ended.as_ref());
-    let (kept, risk) = if let Some(ended) = ended {
-        let Exported {
-            until,
-            kept,
-            kept_visitors,
-            ended: count,
-            api_keys_revoked,
-            ..
-        } = ended;
+    if let Some(later) = &point.later {
         console.note(&format!(
-            "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since, or may have: {count}\nAPI keys \
-             that were revoked or replaced since: {api_keys_revoked}"
+            "revocations are known until {}\nsessions that have ended since the backup, or may have: {}\n\
+             API keys that were revoked or replaced since: {}",
+            later.until, later.ended, later.api_keys_revoked
         ));
-        if kept_visitors > 0 {
+        if later.kept_visitors > 0 {
             console.note(&format!(
-                "sessions without a user that stay: {kept_visitors}. If they are logins, a logout that only changes their value is undone"
+                "anonymous sessions that stay: {}. If they are actually logins, a logout that only changed their value is undone",
+                later.kept_visitors
             ));
         }
-        if !ended.has_all_policies {
-            console.note("not every policy since the backup is known, and one may have shortened sessions: so all of them end");
+        if !later.has_all_policies {
+            console.note("all sessions are revoked, because a policy change that may have shortened them was not recorded");
         }
+    }
+    let (kept, risk) = if let Some(until) = point.revocations_until {
+        console.note(&format!(
+            "sessions that stay active: {}",
+            point.active_sessions()
+        ));
         (
             KeptState::Sessions(until),
-            format!("What was revoked after {until} is not known, and would be valid again."),
+            format!("Anything revoked after {until} may become valid again."),
         )
     } else {
-        console.note("warning: the place has no logouts of that cluster. If you have copied it, also copy its folder `revocations`");
-        (KeptState::Nothing, "Every session would end.".to_owned())
+        console.note("warning: the destination has no archive of that cluster. If it is a copy, also copy its subdirectories");
+        (
+            KeptState::Nothing,
+            "Every session will be revoked.".to_owned(),
+        )
     };
     if !is_confirmed {
         ask::confirm(console, &risk)?;

@@ -288,7 +288,7 @@ fn export(
             let (start, until) = match &args.backup {
                 // A backup tells when it was written. That can be long after its position.
                 Some(backup) => (
-                    super::newest_backup::open(&BackupFiles::default(), backup)?
+                    super::backup_source::open(&BackupFiles::default(), backup)?
                         .header()
                         .position(),
                     None,

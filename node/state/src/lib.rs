@@ -10,11 +10,13 @@ mod accepting;
 mod activity;
 mod apply;
 mod bounds;
+mod changes;
 mod chunks;
 mod early_ends;
 mod index;
 mod invariants;
 mod ledger;
+mod lineage;
 mod load;
 mod outbox;
 mod plain;
@@ -42,8 +44,10 @@ pub(crate) use bounds::{
     API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
     KEYS_IN_USE_MAX, RETIRED_NODES_MAX, REVOCATIONS_MAX, TOUCHES_MAX, USER_COUNTED_EXACTLY_MAX,
 };
+pub use changes::{ChangeSet, ChangeTracker};
 pub use index::census::Census;
 pub use ledger::{Row, digest_of};
+pub use lineage::Lineage;
 pub use load::{LoadError, Loader};
 pub use outbox::Backlog;
 pub use plain::{PlainCounts, PlainValue};

@@ -120,7 +120,7 @@ names! {
     Gauge Count RAFT_CLOCK_STEPPED = "curfew_raft_clock_stepped":
         "1 if this node is ignoring its wall clock because the clock jumped, otherwise 0.";
     Counter Count RAFT_LATE_ATTEMPTS_TOTAL = "curfew_raft_late_attempts_total":
-        "Log entries that had no effect because another attempt had already determined the write's outcome or the caller had given up.";
+        "Write attempts that reached the log too late to take effect. Either another attempt had decided the outcome, or the caller had given up.";
     Counter Count RAFT_LEADER_CHANGES_TOTAL = "curfew_raft_leader_changes_total":
         "Leader changes observed by this node.";
 
@@ -148,16 +148,18 @@ names! {
     Gauge Seconds BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_backup_last_success_timestamp_seconds":
         "Unix time of the last backup from this node that was completed and stored, in seconds; 0 if there has been none since the node started.";
     Gauge Seconds BACKUP_LAG_SECONDS = "curfew_backup_lag_seconds":
-        "How far the revocation log in this node's backup destination lags behind, in seconds; 0 if this node does not store a revocation log.";
+        "How far the archive in this node's backup destination lags behind the current time, or 0 if archiving is off.";
     Gauge Count BACKUP_GAP = "curfew_backup_gap":
-        "1 if some revocations made since the latest backup are missing from this node's backup directory or bucket, otherwise 0.";
+        "1 if this node has found that files are missing from the archive, otherwise 0.";
+    Gauge Count OTHER_CLUSTER_SEEN = "curfew_other_cluster_seen" {old}:
+        "1 if this node is fenced or has recently seen a second cluster with the same secret, otherwise 0; label `old`: which cluster was replaced (this, other, or unknown).";
 
     Gauge Count FEED_SUBSCRIBERS = "curfew_feed_subscribers":
         "Revocation feed streams that are open on this node.";
     Gauge Count FEED_LAG_ENTRIES = "curfew_feed_lag_entries":
         "Messages that the slowest stream on this node has not read yet.";
     Counter Count FEED_EVENTS_TOTAL = "curfew_feed_events_total":
-        "Log entries containing revocations that this node has published to the feed.";
+        "Revocation events that this node has published to the feed, one per log entry.";
     Counter Count FEED_RESYNCS_TOTAL = "curfew_feed_resyncs_total":
         "Streams that this node has instructed to fetch the full revocation list again.";
     Counter Count FEED_DROPPED_TOTAL = "curfew_feed_dropped_total":
@@ -193,11 +195,11 @@ names! {
     Counter Count KEYED_WRITES_REPLAYED_TOTAL = "curfew_keyed_writes_replayed_total":
         "Retried writes for which this node returned the response recorded under the same Idempotency-Key.";
     Counter Count AUDIT_DROPPED_TOTAL = "curfew_audit_dropped_total":
-        "Revocations, reads, and rejected requests that are missing from the audit log because too many entries were queued on this node.";
+        "Audit log entries (revocations, reads, and rejected requests) that were dropped because this node's queue was full.";
     Counter Count PROVIDER_TOKENS_TOTAL = "curfew_provider_tokens_total" {provider, result}:
         "Logout tokens and Shared Signals events received by this node; labels `provider`, `result`: accepted, repeated, ignored, refused, failed.";
     Gauge Count PROVIDER_FAILING = "curfew_provider_failing" {provider}:
-        "1 if an identity provider's most recent error has not been followed by a success, otherwise 0; label `provider`.";
+        "1 if the latest result recorded for an identity provider is an error, otherwise 0; label `provider`.";
     Counter Count ID_TOKENS_UNLINKED_TOTAL = "curfew_id_tokens_unlinked_total" {application}:
         "ID tokens in stored sessions that do not belong to any of the application's identity providers; label `application`.";
     Gauge Count WEBHOOK_BACKLOG = "curfew_webhook_backlog" {webhook}:

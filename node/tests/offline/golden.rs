@@ -1262,12 +1262,29 @@ fn commands_of_watched_providers(index: u64) -> Vec<Command> {
     commands
 }
 
+/// Level 23 adds the ancestors and the drill flag to the cluster's row.
+#[test]
+fn level_23_has_its_golden_bytes() {
+    let lines = [("restored", false), ("drill", true)].map(|(name, is_drill)| {
+        let mut state = eventful();
+        let mut new =
+            crate::archive::new_cluster(state.last_at(), curfew_state::OldSessions::Resurrect);
+        new.is_drill = is_drill;
+        state.restore(new).expect("a formed cluster");
+        (
+            name.to_owned(),
+            state.rows().next().expect("the cluster's row").1,
+        )
+    });
+    assert_golden("level-23.txt", &lines);
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        22,
+        23,
         "a new level needs a test with samples of its own"
     );
 }

@@ -18,6 +18,7 @@ const CRATES: &[&str] = &[
     "crypto/src",
     "backup/src",
     "store/src",
+    "archive/src",
     "consensus/src",
     "service/src",
     "connection/src",

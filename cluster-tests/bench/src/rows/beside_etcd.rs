@@ -12,7 +12,7 @@ use crate::{NoFigure, crowd};
 use cluster_tests::load::wire::Wire;
 use serde_json::json;
 
-const LOGIN_CLIENTS: u64 = 256;
+pub(super) const LOGIN_CLIENTS: u64 = 256;
 /// The number of sessions, and of keys, that the reads choose from.
 const READ_KEYS: u64 = 10_000;
 /// The most single writes in one turn.

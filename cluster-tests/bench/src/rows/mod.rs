@@ -1,6 +1,7 @@
 //! The measurements. Each row gives one or more lines of the table.
 
 mod authenticate;
+mod backup;
 mod beside_etcd;
 mod express;
 mod failover;
@@ -86,6 +87,8 @@ fn measure_row(
         Row::Verifiers => verifiers::measure(bench),
         Row::Provider => provider::measure(bench),
         Row::Store => store::measure(bench),
+        Row::Archive => backup::archive(bench),
+        Row::Restore => backup::restore(bench),
         Row::Express => express::measure(bench),
         Row::Failover => Ok(failover::measure(bench)),
         Row::Regions => regions::measure(bench),

@@ -182,11 +182,7 @@ fn receipt_is_drawn_while_it_arrives() {
 }
 
 fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
-    view(
-        browser,
-        "cluster",
-        "Healthy: 3 of 3 nodes, failure tolerance 1",
-    );
+    view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
     cluster.cut_off(1);
     browser.sees("Node 1 has been without a quorum since");
     browser.sees("nodes 2 and 3 are not responding");

@@ -101,7 +101,7 @@ fn console_shows_and_ends_sessions() {
     sign_in(
         &browser,
         cluster.root_key(),
-        "Healthy: 3 of 3 nodes, failure tolerance 1",
+        "Healthy: 3 of 3 nodes, 1 may fail",
     );
     browser.sees("Connected to node 1");
 

@@ -1,5 +1,6 @@
 //! Acknowledged writes survive crashes and lost or damaged disks.
 
+mod archive;
 mod backup_under_load;
 mod damaged_directory;
 mod disk_copies;
@@ -7,6 +8,5 @@ mod failed_entry;
 mod full_disk;
 mod join_by_snapshot;
 mod lost_majority;
-mod stored_logouts;
 mod sync_is_real;
 mod wiped_disk;

@@ -37,10 +37,13 @@ pub use cluster::status::{ClusterStatus, MemberStatus, NodeStatus, Role};
 pub use engine::dropped::{DroppedEntry, RecoveryRefusal};
 pub use engine::failed_entry::FailedEntry;
 pub use engine::member_history::MemberHistory;
-pub use engine::recovered::{Recovered, Survivor, recover, recover_before, recover_with_log};
+pub use engine::recovered::{
+    Recovered, Survivor, recover, recover_before, recover_tracking, recover_with_log,
+};
 pub use engine::state_machine::Listener;
 pub use engine::types::Member;
 pub use peers::addresses::{address_towards, is_loopback};
+pub use peers::former_cluster::{OldCluster, OtherCluster};
 pub use peers::join::invitation_code::{
     InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX,
 };

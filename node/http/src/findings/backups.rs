@@ -4,13 +4,13 @@ use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, SET_BACKUP};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
 use curfew_model::domain::Timestamp;
+use std::collections::BTreeSet;
 
 /// The maximum age of a backup, in milliseconds. Matches the `CurfewBackupMissing` alert.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// A backup on a longer schedule may be 5 % late: the milliseconds for each second of the schedule.
 const TIMEOUT_MS: u64 = 1_050;
-/// The maximum lag of the revocation log, in milliseconds. A node writes a log file every 4
-/// seconds.
+/// The maximum lag of the archive, in milliseconds. Its head normally advances every 4 seconds.
 const LAG_MAX_MS: u64 = 15_000;
 const MAKE_ONE: &str =
     "Check the backup destination. To create a backup now, run `curfew backup --out FILE`.";
@@ -49,51 +49,91 @@ impl Backups<'_> {
                 .in_short("Backup is overdue")
                 .step(MAKE_ONE)
         });
-        let parts = self.members.iter();
-        let parts = parts.flat_map(|member| self.parts(member, has_details));
-        failed.chain(late).chain(parts).collect()
+        let archives = self
+            .members
+            .iter()
+            .flat_map(|member| self.archive(member, has_details));
+        self.foreign()
+            .into_iter()
+            .chain(failed)
+            .chain(late)
+            .chain(archives)
+            .collect()
     }
 
-    /// The parts of a member that is not fresh must lag, and another finding names the cause.
-    fn parts(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
-        let provision = member.health.as_ref().and_then(|it| it.provision.as_ref());
-        let Some(parts) = provision.and_then(|it| it.parts.as_ref()) else {
+    fn foreign(&self) -> Option<Finding> {
+        let reports = self
+            .members
+            .iter()
+            .filter_map(|member| member.health.as_ref()?.provision.as_ref());
+        let ids: BTreeSet<_> = reports.flat_map(|report| &report.foreign_backups).collect();
+        let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+        (!ids.is_empty()).then(|| {
+            Check::BackupOfOtherCluster
+                .found(
+                    format!("The backup destination contains another cluster's backups: {}", ids.join(", ")),
+                    "If this cluster started on empty disks after data loss, your sessions and API keys are in those backups.",
+                )
+                .in_short("Another cluster's backups")
+                .step("Compare the clusters with `curfew backup list DESTINATION`.")
+                .step("If you need the other cluster's data, stop this cluster and run `curfew restore DESTINATION --cluster ID --replace`.")
+                .step("Otherwise, run `curfew backup delete DESTINATION --cluster ID`, or give each cluster a separate destination.")
+        })
+    }
+
+    /// A stale member is expected to lag, and another finding reports the cause.
+    fn archive(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
+        let Some(archive) = member
+            .health
+            .as_ref()
+            .and_then(|health| health.provision.as_ref()?.parts.as_ref())
+        else {
             return Vec::new();
         };
         let id = member.node_id;
-        let lags = member.fresh == Some(true) && self.now.ms_since(parts.until) > LAG_MAX_MS;
-        let lag = lags.then(|| {
+        let why = match &archive.failure {
+            Some(_) if !has_details => SEE_STATUS.to_owned(),
+            Some(why) => format!("Node {id} reports: {why}."),
+            None => {
+                "The backup destination is slow or unresponsive, or a large upload is in progress."
+                    .to_owned()
+            }
+        };
+        let problem = if member.fresh == Some(true) && self.now.ms_since(archive.until) > LAG_MAX_MS
+        {
             let title = format!(
-                "The backup of node {id} is missing the logouts since {}",
-                parts.until
+                "The archive of node {id} is missing the changes since {}",
+                archive.until
             );
-            let why = match &parts.failure {
-                Some(_) if !has_details => SEE_STATUS.to_owned(),
-                Some(why) => format!("Node {id} reports: {why}."),
-                None => "The node's backup directory or bucket is slow or unresponsive.".to_owned(),
-            };
-            Check::BackupLags
-                .found(
-                    title,
-                    "Logins continue to work, but a restore would undo later logouts.",
-                )
-                .in_short("Backup is lagging")
-                .step(format!(
-                    "{why} Fix the backup destination, and the node will catch up automatically."
-                ))
+            let effect = "Logins continue to work, but a restore would lose later logins and undo later logouts.";
+            Some(
+                Check::BackupLags
+                    .found(title, effect)
+                    .in_short("Backup is lagging"),
+            )
+        } else {
+            archive.failure.as_ref().map(|_| {
+                let title = format!("Node {id} could not update the archive");
+                Check::BackupFailed
+                    .found(title, "Logins continue to work.")
+                    .in_short("Backup failed")
+            })
+        };
+        let problem = problem.map(|finding| {
+            finding.step(format!(
+                "{why} Once the backup destination works, the node catches up automatically."
+            ))
         });
-        let gap = parts.has_gap.then(|| {
-            let title =
-                format!("Some logouts since the latest backup are missing from the backup destination of node {id}");
+        let gap = archive.has_gap.then(|| {
             Check::BackupGap
                 .found(
-                    title,
+                    format!("Files are missing from the archive of node {id}"),
                     "Logins continue to work, but a restore could not preserve sessions.",
                 )
                 .in_short("Backup has a gap")
-                .step("Wait for the node to create a new backup automatically. If that fails, check the node's log for the reason.")
+                .step("Wait for the node to repair the archive automatically. If that fails, check the node's log for the reason.")
         });
-        lag.into_iter().chain(gap).collect()
+        problem.into_iter().chain(gap).collect()
     }
 
     /// Whether the cluster has backups at all.

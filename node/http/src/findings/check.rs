@@ -96,6 +96,7 @@ macro_rules! checks {
 checks! {
     // The verdict on the cluster.
     Healthy "healthy" Ok;
+    OtherClusterRuns "other_cluster_runs" Failure;
     NotFormed "not_formed" Failure;
     NoMajority "no_majority" Failure;
     NoLeader "no_leader" Failure;
@@ -109,7 +110,6 @@ checks! {
     NodeBehind "node_behind" Warning;
     NodeStopping "node_stopping" Warning;
     NodeNotReached "node_not_reached" Warning;
-    OtherClusterRuns "other_cluster_runs" Warning;
     DiskFull "disk_full" Warning;
     DiskFilling "disk_filling" Warning;
     SessionsAlmostFull "sessions_almost_full" Warning;
@@ -119,6 +119,7 @@ checks! {
     BackupLate "backup_late" Warning;
     BackupLags "backup_lags" Warning;
     BackupGap "backup_gap" Warning;
+    BackupOfOtherCluster "backup_of_other_cluster" Warning;
     TasksDisabled "tasks_disabled" Warning;
     UpgradeUnfinished "upgrade_unfinished" Warning;
     LeaderChangeTooSlow "leader_change_too_slow" Warning;

@@ -19,6 +19,8 @@ pub(crate) struct CheckedCluster<'a> {
     pub(crate) status: &'a ClusterStatus,
     /// Why this node has stopped serving. It then knows nothing about the members.
     pub(crate) stopped: Option<&'a str>,
+    /// This node's description of another cluster that it has seen.
+    pub(crate) other_cluster: Option<String>,
     pub(crate) timing: NodeTiming,
     pub(crate) now: Timestamp,
     /// Whether findings may include peer addresses and the messages reported by members, which
@@ -40,10 +42,12 @@ impl CheckedCluster<'_> {
         if self.status.cluster_id.is_none() {
             return vec![self.not_formed()];
         }
+        let mut findings = Vec::from_iter(self.two_clusters());
         if let Some(why) = self.stopped {
-            return vec![self.has_stopped(why)];
+            findings.push(self.has_stopped(why));
+            return findings;
         }
-        let mut findings: Vec<_> = self.availability().into_iter().flatten().collect();
+        findings.extend(self.availability().into_iter().flatten());
         findings.extend(self.all_disks_full());
         findings.extend(self.last_places_for_logins.map(few_places));
         for member in &self.status.members {
@@ -101,6 +105,26 @@ impl CheckedCluster<'_> {
             .step(self.says(id, why.unwrap_or("wait a moment")))
     }
 
+    /// The report contains only cluster IDs, so every caller may see it.
+    fn two_clusters(&self) -> Option<Finding> {
+        let mut reports = self
+            .status
+            .members
+            .iter()
+            .filter_map(|member| failure(member, "one_cluster"));
+        let report = self
+            .other_cluster
+            .as_deref()
+            .or_else(|| Some(reports.next()?))?;
+        let (which, remedy) = report
+            .split_once(". ")
+            .unwrap_or((report, "Stop the old cluster"));
+        let effect = "A session that is revoked in one cluster stays active in the other.";
+        let finding =
+            Check::OtherClusterRuns.found(format!("Two clusters are running: {which}"), effect);
+        Some(finding.in_short("Two clusters").step(format!("{remedy}.")))
+    }
+
     fn has_stopped(&self, why: &str) -> Finding {
         let id = self.status.node_id;
         let title = format!("Node {id} has stopped serving");
@@ -138,8 +162,8 @@ impl CheckedCluster<'_> {
             .steps(self.restarts())
             .step("If those nodes are running, check one of them: run `curfew doctor` on its machine, or open its console.")
             .step(match self.has_current_backup(began) {
-                true => "If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION`. The backup is up to date, so a restore preserves sessions.",
-                false => "If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION`.",
+                true => "If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION --replace`. The backup is up to date, so a restore preserves sessions.",
+                false => "If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION --replace`.",
             })
             .step("Only if you have no usable backup, run `curfew recover quorum`, which revokes all sessions.")
     }
@@ -258,7 +282,7 @@ impl CheckedCluster<'_> {
         })
     }
 
-    /// The conditions `fresh`, `leader`, and `certificate` are covered by separate findings.
+    /// The conditions `fresh`, `leader`, `certificate`, and `one_cluster` have separate findings.
     fn conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
         const NOT_READY: &str =
             "The node is not ready to serve requests. Only the other nodes can accept logins.";
@@ -294,11 +318,6 @@ impl CheckedCluster<'_> {
                     Check::NodeNotReached,
                     "is not reachable at its address",
                     "The cluster can tolerate fewer node failures.",
-                ),
-                "one_cluster" => (
-                    Check::OtherClusterRuns,
-                    "has detected another cluster with the same secret",
-                    "A session that is revoked in one cluster stays active in the other.",
                 ),
                 "tasks" => (
                     Check::TasksDisabled,
@@ -386,18 +405,15 @@ impl CheckedCluster<'_> {
         let members = self.status.members.len();
         let (spare, effect) = match self.status.failure_tolerance {
             Some(spare @ 1..) => (
-                spare.to_string(),
+                format!("{spare} may fail"),
                 "Every node is responding and up to date.",
             ),
             _ => (
-                "0".to_owned(),
+                "failure tolerance 0".to_owned(),
                 "Logins and logouts work. With three voters, they would also keep working if one node failed.",
             ),
         };
-        let title = format!(
-            "Healthy: {members} of {}, failure tolerance {spare}",
-            count(members, "node")
-        );
+        let title = format!("Healthy: {members} of {}, {spare}", count(members, "node"));
         Check::Healthy.found(title, effect).in_short("Healthy")
     }
 

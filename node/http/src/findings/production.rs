@@ -5,7 +5,7 @@ use super::words::{SET_BACKUP, nodes_with};
 use curfew_consensus::raft::{MemberStatus, ProductionReadiness};
 use curfew_model::domain::NodeId;
 
-/// The formula of docs/reference/benchmarks.md: what a node needs besides twice its rows, and for each session.
+/// The formula of docs/run/hardware.md: what a node needs besides twice its rows, and for each session.
 const BASE_BYTES: u64 = 350_000_000;
 const INDEX_BYTES: u64 = 400;
 /// The share of the memory that a proposed limit uses. The rest is for the system, and for larger sessions.
@@ -59,7 +59,7 @@ impl Production<'_> {
         let Some(writers) = self.ids(|it| it.parts.is_some()) else {
             let mut backups = self.members.iter().filter_map(|it| it.backups.as_ref());
             let has_backup = backups.any(|it| it.last_at.is_some() || it.every_seconds.is_some());
-            let title = "No reachable node stores the revocation log with its backups";
+            let title = "No reachable node archives changes alongside its backups";
             let effect =
                 "A restore revokes all sessions unless you run `curfew revocations export`.";
             return has_backup.then(|| {
@@ -80,7 +80,7 @@ impl Production<'_> {
                     .found(title, "If that disk is lost, the backups are lost too.")
             }
             Some([id]) if self.provisions().count() > 1 => Check::BackupOnOneNode.found(
-                format!("Only node {id} stores the revocation log on a separate disk"),
+                format!("Only node {id} archives changes to a separate disk"),
                 "While that node is down, logouts are not backed up, so a restore would undo them.",
             ),
             Some(_) => return None,

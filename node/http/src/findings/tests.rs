@@ -81,6 +81,7 @@ fn checked_cluster(status: &ClusterStatus) -> CheckedCluster<'_> {
         },
         now: Timestamp(NOW),
         stopped: None,
+        other_cluster: None,
         has_details: true,
         application: None,
         logouts: Vec::new(),
@@ -141,7 +142,7 @@ fn backups(every_seconds: Option<u64>, last: u64, failed: Option<u64>) -> Option
 fn healthy_cluster_has_one_finding() {
     let found = verdict(|_| {});
     assert_eq!(names(&found), ["healthy"]);
-    assert_eq!(found[0].title, "Healthy: 3 of 3 nodes, failure tolerance 1");
+    assert_eq!(found[0].title, "Healthy: 3 of 3 nodes, 1 may fail");
 }
 
 #[test]
@@ -270,7 +271,6 @@ fn conditions_of_another_member_count() {
         ("peers", "refused", "node_not_reached"),
         ("address", "loopback", "node_not_reached"),
         ("disk", "free some space", "disk_full"),
-        ("one_cluster", "stop the old one", "other_cluster_runs"),
     ] {
         let found = verdict(|it| fail(it, 2, condition, why));
         assert_eq!(names(&found), [name]);
@@ -284,7 +284,8 @@ fn node_in_another_cluster_is_not_to_be_removed() {
         kill(it, 3);
         fail(it, 1, "one_cluster", "stop the old one");
     });
-    assert_eq!(names(&found), ["node_down", "other_cluster_runs"]);
+    assert_eq!(names(&found), ["other_cluster_runs", "node_down"]);
+    assert_eq!(found[0].title, "Two clusters are running: stop the old one");
     assert!(!format!("{found:?}").contains("cluster remove"));
 }
 

@@ -137,6 +137,7 @@ pub(crate) fn checked_cluster<'a>(
     CheckedCluster {
         status,
         stopped: shared.cluster.contradiction(),
+        other_cluster: cluster.other_cluster().map(|other| other.to_string()),
         timing: shared.settings.timing,
         now,
         has_details,
@@ -273,7 +274,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     ];
     let disabled = shared.actors.disabled_tasks().warning();
     conditions.extend(disabled.map(|why| Condition::wanted("tasks", Err(why))));
-    let other = cluster.other_cluster();
+    let other = cluster.other_cluster().map(|other| other.to_string());
     conditions.extend(other.map(|why| Condition::wanted("one_cluster", Err(why))));
     conditions
 }

@@ -51,6 +51,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
          plain values, hashes, logins that return, URLs of providers, headers of webhooks, the age of \
          audit entries, what a member has for production, early ends of stored sessions",
     ),
+    (
+        LINEAGE_LEVEL,
+        "the ancestors of a restored cluster, and restore drills",
+    ),
 ];
 
 /// Releases up to this level do not record the level of a cluster, and their records do not name it.
@@ -67,6 +71,8 @@ pub const SEQUENCE_IDS_LEVEL: u32 = 22;
 pub const PLAIN_KEYS_LEVEL: u32 = 22;
 /// From this level on, the cluster knows how the logouts of a provider fare.
 pub const WATCHED_LOGOUTS_LEVEL: u32 = 22;
+/// From this level on, a restored cluster records the clusters that it replaces.
+pub const LINEAGE_LEVEL: u32 = 23;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

@@ -2,6 +2,7 @@
 //! sessions.
 
 use super::BootError;
+use super::backups::tasks::change_tracking;
 use super::runtimes::aside;
 use super::secrets::{self, OwnRootKey};
 use super::settings::store_settings;
@@ -52,9 +53,13 @@ async fn open_store(config: Config) -> Result<(NodeSecrets, Opened), BootError> 
 }
 
 /// Reads the sessions into memory.
-pub(super) async fn recover(opened: Opened) -> Result<(Opened, Recovered), BootError> {
+pub(super) async fn recover(
+    opened: Opened,
+    config: &Config,
+) -> Result<(Opened, Recovered), BootError> {
+    let track = change_tracking(config);
     aside(move || {
-        let recovered = raft::recover(&opened).map_err(BootError::Store)?;
+        let recovered = raft::recover_tracking(&opened, track).map_err(BootError::Store)?;
         Ok((opened, recovered))
     })
     .await

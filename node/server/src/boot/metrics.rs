@@ -1,7 +1,7 @@
 //! Metrics that are read from the parts of the node at each scrape.
 
 use curfew_consensus::feed::Hub;
-use curfew_consensus::raft::{Cluster, Role};
+use curfew_consensus::raft::{Cluster, OldCluster, Role};
 use curfew_model::domain::{Alg, Keyring, NodeId, Timestamp};
 use curfew_service::actors::Actors;
 use curfew_store::{Health, Stats};
@@ -199,6 +199,14 @@ fn raft_and_state(cluster: &Cluster) {
     let lag_ms = parts.as_ref().map_or(0, |it| now.ms_since(it.until));
     gauge!(names::BACKUP_LAG_SECONDS).set(float(lag_ms) / 1000.0);
     gauge!(names::BACKUP_GAP).set(flag(parts.is_some_and(|it| it.has_gap)));
+    let seen = cluster.other_cluster().map(|other| other.old);
+    for (old, label) in [
+        (OldCluster::This, "this"),
+        (OldCluster::Other, "other"),
+        (OldCluster::Unknown, "unknown"),
+    ] {
+        gauge!(names::OTHER_CLUSTER_SEEN, "old" => label).set(flag(seen == Some(old)));
+    }
     let state = cluster.view().read();
     let is_almost_full = state.last_places_for_logins(now).is_some();
     gauge!(names::SESSIONS_ALMOST_FULL).set(flag(is_almost_full));

@@ -31,11 +31,11 @@ mod settings;
 
 pub use backups::directory::check_backup_directory;
 pub use backups::files::{BackupFiles, NewBackup};
+pub use backups::inventory::{Destination, Inventory, StoredCluster};
 pub use error::BootError;
 pub use join::address_for_members;
 pub use ports::ListenAddresses;
-pub use recovery::ended::{Exported, end_by_parts, end_exported};
-pub use recovery::newest::{NewestBackups, newest_backups};
+pub use recovery::ended::Exported;
 pub use recovery::recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recovery::recover_quorum::{
     DroppedEntries, RecoveryPlan, Remains, examine, recover_quorum,
@@ -44,9 +44,11 @@ pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
     KeptState, Restored, RestoredCa, can_restore, count_encrypted, read_backup, restore,
 };
+pub use recovery::restore_point::RestorePoint;
 
 use crate::config::{Config, TlsOfListeners};
 use arc_swap::ArcSwapOption;
+use backups::tasks::BackupTasks;
 use curfew_connection::shown::ShownCertificates;
 use curfew_connection::tls::IssuedCertificate;
 use curfew_consensus::feed::Hub;
@@ -94,6 +96,7 @@ pub struct Node {
     cluster: Cluster,
     actors: Actors,
     listeners: Listeners,
+    backups: BackupTasks,
     _runtimes: [OwnRuntime; 2],
     addresses: ListenAddresses,
     data_dir: DataDir,
@@ -183,7 +186,8 @@ impl Node {
         #[cfg(target_os = "linux")]
         tokio::spawn(huge_pages::allow_while_large(disk.clone()));
         progress.set(disk.load_progress());
-        let (opened, recovered) = recover(opened).await?;
+        let (opened, recovered) = recover(opened, &config).await?;
+        let changes = recovered.changes.clone();
         check_cluster_settings(&config, &recovered.view.read())?;
         config.fits_data_dir()?;
         let clock = Clock::system();
@@ -225,6 +229,7 @@ impl Node {
             let issuer = issuing::Issuer::new(&config, data_dir.ring.clone(), issued);
             raft.spawn(issuer.run(cluster.clone()));
         }
+        let backups = BackupTasks::start(&raft, &cluster, &config, &data_dir.ring, changes).await;
         start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
         let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
         let died = watch_failures(&raft, &cluster, disk, log);
@@ -245,6 +250,7 @@ impl Node {
             cluster,
             actors,
             listeners,
+            backups,
             _runtimes: [raft, handshakes],
             addresses,
             data_dir,
@@ -306,6 +312,7 @@ impl Node {
         silence_raft();
         let stopped =
             wait::timeout(Duration::from_secs(STOP_SECONDS), self.cluster.shutdown()).await;
+        self.backups.flush().await;
         stopped.unwrap_or_else(|_| {
             Err(format!(
                 "Raft and the store did not stop within {STOP_SECONDS} s"
@@ -361,11 +368,6 @@ async fn start_tasks(
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
     runtime.spawn(provision::watch(cluster.clone(), config));
-    runtime.spawn(backups::schedule::run(
-        cluster.clone(),
-        data_dir.ring.clone(),
-        config.clone(),
-    ));
     runtime.spawn(note_formed(cluster.clone(), path));
     runtime.spawn(watch_identity(
         cluster.clone(),

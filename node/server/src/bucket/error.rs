@@ -1,18 +1,27 @@
 //! The error for a bucket that cannot be used.
 
+use std::io;
+
 /// Why a bucket cannot be used. The text is for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct BucketError(String);
+#[error("{text}")]
+pub struct BucketError {
+    text: String,
+    kind: io::ErrorKind,
+}
 
 impl BucketError {
     pub(super) fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        Self::with_kind(io::ErrorKind::Other, text.into())
+    }
+
+    pub(super) fn with_kind(kind: io::ErrorKind, text: String) -> Self {
+        Self { text, kind }
     }
 }
 
-impl From<BucketError> for std::io::Error {
+impl From<BucketError> for io::Error {
     fn from(error: BucketError) -> Self {
-        Self::other(error)
+        Self::new(error.kind, error)
     }
 }

@@ -8,7 +8,11 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
     let text = error.to_string();
     let code = code(&text);
     let in_brackets = code.map(|code| format!(" ({code})")).unwrap_or_default();
-    BucketError::new(match (code, error) {
+    let kind = match error {
+        NotFound { .. } => std::io::ErrorKind::NotFound,
+        _ => std::io::ErrorKind::Other,
+    };
+    let message = match (code, error) {
         (Some("RequestTimeTooSkewed" | "RequestExpired"), _) => {
             format!(
                 "{address} refuses the time of this machine: set its clock, for example with chrony{in_brackets}"
@@ -41,7 +45,8 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
                 .trim_end_matches([' ', ':', '\n']);
             format!("{address} cannot be used: {text}{in_brackets}")
         }
-    })
+    };
+    BucketError::with_kind(kind, message)
 }
 
 /// The error of the system, which the text of the library leaves out.

@@ -8,6 +8,7 @@
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use curfew_platform::clock::wait::{self, Deadline};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use md5::{Digest as _, Md5};
@@ -18,8 +19,17 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, HeaderValue};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 const CONTENT_MD5: &str = "content-md5";
+/// The normal timeout for a response, to which the time for uploading the body is added.
+const RESPONSE_TIMEOUT_MS: u64 = 3_000;
+const UPLOAD_BYTES_PER_MS: u64 = 500;
+/// A POST starts or completes a multipart upload, which can be slow.
+const POST_TIMEOUT_MS: u64 = 60_000;
+/// How many times the timeout can double.
+const DOUBLINGS_MAX: u32 = 3;
 
 /// Connects to the provider.
 #[derive(Clone, Debug)]
@@ -34,6 +44,7 @@ impl HttpConnector for Connector {
         Ok(HttpClient::new(SigningClient {
             client,
             signer: self.clone(),
+            doublings: Default::default(),
         }))
     }
 }
@@ -42,6 +53,37 @@ impl HttpConnector for Connector {
 struct SigningClient {
     client: HttpClient,
     signer: Connector,
+    /// How many times the timeout has doubled: for upload parts, other PUTs, and all other requests.
+    doublings: [AtomicU32; 3],
+}
+
+impl SigningClient {
+    /// Gives up on an unanswered request quickly, so that `object_store` retries it. Each timeout
+    /// doubles the next one until a response is fast again, so a slow provider still works.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let [parts, puts, others] = &self.doublings;
+        let (doublings, response_ms) = match request.method().as_str() {
+            "PUT" if request.uri().query().is_some() => (parts, RESPONSE_TIMEOUT_MS),
+            "PUT" => (puts, RESPONSE_TIMEOUT_MS),
+            "POST" => (others, POST_TIMEOUT_MS),
+            _ => (others, RESPONSE_TIMEOUT_MS),
+        };
+        let upload_ms = request.body().content_length() as u64 / UPLOAD_BYTES_PER_MS;
+        let normal = Duration::from_millis(response_ms + upload_ms);
+        let request = self.signer.sign(request).await?;
+        let (doubled, fast) = (doublings.load(Ordering::Relaxed), Deadline::after(normal));
+        let Ok(response) =
+            wait::timeout(normal * (1 << doubled), self.client.execute(request)).await
+        else {
+            doublings.store(DOUBLINGS_MAX.min(doubled + 1), Ordering::Relaxed);
+            let error = std::io::Error::from(std::io::ErrorKind::TimedOut);
+            return Err(HttpError::new(HttpErrorKind::Timeout, error));
+        };
+        if !fast.has_passed() {
+            doublings.store(0, Ordering::Relaxed);
+        }
+        response
+    }
 }
 
 impl HttpService for SigningClient {
@@ -53,7 +95,7 @@ impl HttpService for SigningClient {
         'a: 'b,
         Self: 'b,
     {
-        Box::pin(async move { self.client.execute(self.signer.sign(request).await?).await })
+        Box::pin(self.send(request))
     }
 }
 

@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// The longest wait for a response, or for the next bytes of one. One part of an upload must be
-/// sent within this time.
+/// The upper limit for any wait. `requests.rs` sets a shorter timeout for each response.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// How often, and for how long, a failed request is repeated.
 const RETRIES_MAX: usize = 4;
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(150);
 
 /// The settings that differ between providers. What is absent comes from the usual `AWS_`
 /// variables.

@@ -5,6 +5,7 @@ use super::runtime::BucketRuntime;
 use super::upload::Upload;
 use super::{BucketError, S3Address, S3Settings};
 use bytes::{Buf as _, Bytes};
+use curfew_platform::clock::wait;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use object_store::aws::AmazonS3;
@@ -12,6 +13,10 @@ use object_store::path::Path;
 use object_store::{Error::NotFound, ObjectStore as _, ObjectStoreExt as _};
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest pause in the middle of a download.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// An object in a bucket.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +25,8 @@ pub struct BucketObject {
     pub name: String,
     /// When it was written, Unix seconds by the clock of the provider.
     pub written: u64,
+    /// Its size in bytes.
+    pub bytes: u64,
 }
 
 /// A bucket. Clones share its connections.
@@ -73,18 +80,31 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::size`].
     pub fn list(&self, below: &S3Address) -> Result<Vec<BucketObject>, BucketError> {
-        let prefix = key(below)?;
-        let listed = self
-            .runtime
-            .block_on(self.store.list_with_delimiter(Some(&prefix)))
-            .map_err(|error| failed(below, &error))?;
+        let listed = self.list_level(below)?;
         let object = |found: object_store::ObjectMeta| {
             Some(BucketObject {
                 name: found.location.filename()?.to_owned(),
                 written: u64::try_from(found.last_modified.timestamp()).unwrap_or(0),
+                bytes: found.size,
             })
         };
         Ok(listed.objects.into_iter().filter_map(object).collect())
+    }
+
+    /// The names of the prefixes directly below an address.
+    ///
+    /// # Errors
+    /// As [`Bucket::size`].
+    pub fn list_prefixes(&self, below: &S3Address) -> Result<Vec<String>, BucketError> {
+        let prefixes = self.list_level(below)?.common_prefixes;
+        let names = prefixes.iter().filter_map(Path::filename);
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    fn list_level(&self, below: &S3Address) -> Result<object_store::ListResult, BucketError> {
+        self.runtime
+            .block_on(self.store.list_with_delimiter(Some(&key(below)?)))
+            .map_err(|error| failed(below, &error))
     }
 
     /// Deletes an object. One that does not exist counts as deleted.
@@ -151,7 +171,10 @@ struct Download {
 impl Read for Download {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty() {
-            match self.runtime.block_on(self.parts.next()) {
+            let next = self
+                .runtime
+                .block_on(wait::timeout(STALL_MAX, self.parts.next()));
+            match next.map_err(|_| io::ErrorKind::TimedOut)? {
                 Some(part) => self.part = part.map_err(io::Error::other)?,
                 None => return Ok(0),
             }

@@ -99,8 +99,12 @@ curfew api-keys rotate edge --overlap-seconds 3600 --out edge.key
 curfew backup --out curfew.backup
 # Verify a backup
 curfew backup check curfew.backup
-# Restore from the directory that holds the nodes' backups
-curfew restore /mnt/backups --secret-file cluster.secret
+# List the clusters in a backup destination
+curfew backup list /mnt/backups
+# Replace a lost cluster
+curfew restore /mnt/backups --replace --secret-file cluster.secret
+# Test the backups without affecting production
+curfew restore /mnt/backups --drill --secret-file cluster.secret
 # Enable completions in the current Bash shell
 source <(curfew completions bash)
 ";

@@ -13,6 +13,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
 use curfew_http::types::ConfirmLevel;
+use curfew_model::domain::ClusterId;
 use curfew_model::domain::Timestamp;
 use curfew_server::config::{Config, ConfigError, Flags, Interval};
 use curfew_state::INVITATION_USES_MAX;
@@ -86,16 +87,16 @@ pub(super) enum CurfewCommand {
     Import(ImportArgs),
     /// Follow or export the revocation feed
     Revocations(RevocationsArgs),
-    /// Save or check an encrypted backup of the cluster's state
+    /// Create, check, list, or delete encrypted backups
     ///
     /// You can take a backup from any node while it continues to serve requests.
     Backup(BackupArgs),
     /// Create a new cluster's data directory from a backup
     ///
     /// This command doesn't contact a node. If you restore from the directory or bucket that holds
-    /// the nodes' backups, sessions stay active unless they have since ended. If you restore from a
-    /// single file, every session is revoked, because any of them may have been revoked after the
-    /// backup.
+    /// the nodes' backups, you get the state from a few seconds before the loss, including the
+    /// sessions. If you restore from a single file, every session is revoked, because any of them
+    /// may have been revoked after the backup.
     Restore(RestoreArgs),
     /// Recover from quorum loss or an incorrect cluster time
     Recover(RecoverArgs),
@@ -1242,15 +1243,48 @@ pub(super) enum BackupVerb {
         /// Backup file, or the directory or bucket that holds the nodes' backups
         #[arg(value_name = "BACKUP")]
         file: PathBuf,
-        /// File containing the cluster secret [default: the configured secret]
-        #[arg(long, value_name = "FILE")]
-        secret_file: Option<PathBuf>,
-        /// The node settings that provide the cluster secret
+        /// Cluster to check, if the destination contains several
+        #[arg(long, value_name = "ID")]
+        cluster: Option<ClusterId>,
         #[command(flatten)]
-        serve: ServeArgs,
+        settings: BackupSettingsArgs,
         #[command(flatten)]
         passphrase: PassphraseArgs,
     },
+    /// List the clusters that have backups in a directory or bucket
+    ///
+    /// This command doesn't contact a node. It needs the cluster secret to show session counts.
+    List {
+        /// Directory or bucket that holds the nodes' backups [default: backup.directory]
+        destination: Option<PathBuf>,
+        #[command(flatten)]
+        settings: BackupSettingsArgs,
+    },
+    /// Delete the backups and the archive of an old cluster
+    ///
+    /// The command refuses to delete the files of a cluster that is still running, or of the
+    /// cluster that a restore would select. It keeps the cluster's fence marker.
+    Delete {
+        /// Directory or bucket that holds the nodes' backups
+        destination: PathBuf,
+        /// Cluster whose files to delete, as shown by `curfew backup list`
+        #[arg(long, value_name = "ID")]
+        cluster: ClusterId,
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        settings: BackupSettingsArgs,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct BackupSettingsArgs {
+    /// File containing the cluster secret [default: the configured secret]
+    #[arg(long, value_name = "FILE")]
+    pub(super) secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) serve: ServeArgs,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -1275,6 +1309,16 @@ pub(super) struct RestoreArgs {
     /// confirmation
     #[arg(long, value_name = "EXPORT")]
     pub(super) revocations: Option<PathBuf>,
+    /// Cluster to restore, if the destination contains several
+    #[arg(long, value_name = "ID")]
+    pub(super) cluster: Option<ClusterId>,
+    /// Fence the old cluster by writing a marker to the destination. Old nodes that read the marker
+    /// stop serving. Fails if the old cluster is still running
+    #[arg(long)]
+    pub(super) replace: bool,
+    /// Restore a test copy, which never fences the original cluster or writes to its backups
+    #[arg(long, conflicts_with = "replace")]
+    pub(super) drill: bool,
     /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
@@ -1464,7 +1508,11 @@ mod tests {
         };
         assert_eq!(serve.typed(), " --config x");
         let Some(CurfewCommand::Backup(BackupArgs {
-            verb: Some(BackupVerb::Check { serve, .. }),
+            verb:
+                Some(BackupVerb::Check {
+                    settings: BackupSettingsArgs { serve, .. },
+                    ..
+                }),
             ..
         })) = parsed(&["backup", "check", "file"])
         else {

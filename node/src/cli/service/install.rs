@@ -323,8 +323,9 @@ fn check_backup_folder(folder: &Path, node_owner: OwnerIds) -> Result<Option<u32
     let Ok(entries) = fs::read_dir(folder) else {
         return refuse("is not a directory that root can read".to_owned());
     };
-    let is_ours =
-        |name: &str| name.starts_with("curfew") || ["revocations", "lost+found"].contains(&name);
+    let is_ours = |name: &str| {
+        name.starts_with("curfew") || ["changes", "revocations", "lost+found"].contains(&name)
+    };
     if Owner::Service.owns(folder) {
         Ok(None)
     } else if uid != 0

@@ -27,6 +27,8 @@ impl State {
                 issuer,
                 default_audience,
                 format_level,
+                ancestors: Vec::new(),
+                is_drill: false,
             },
             &mut self.ledger,
         );

@@ -1,8 +1,8 @@
 //! Converts a backup's state into the initial state of a new cluster.
 //!
-//! A backup does not record what was revoked after it was taken, so by default every session and
-//! signing key of the old cluster is revoked (G5). With an export of the revocations, sessions that
-//! have not ended stay active, and only the signing keys are replaced.
+//! A single backup does not record what was revoked after it was taken, so by default every session
+//! and signing key of the old cluster is revoked (G5). If the later revocations are known, the other
+//! sessions stay active, and only the signing keys and the root API key are replaced.
 
 use super::Entry;
 use super::sessions::ending::OPERATOR;
@@ -12,7 +12,7 @@ use crate::index::live::UserHash;
 use crate::providers::KeptLogout;
 use crate::rows::{ClusterFacts, RootKey, SessionData};
 use crate::{LoadError, State};
-use curfew_model::codec::{self, DecodeError};
+use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL};
 use curfew_model::domain::{
     ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, RevocationScope,
     Revoked, SecretHash, Session, SessionId, SessionStatus, Timestamp,
@@ -38,6 +38,8 @@ pub struct NewCluster {
     pub sessions: OldSessions,
     /// The entry in the audit log.
     pub record: AuditRecord,
+    /// Whether this is a drill. A drill records no ancestors, so it can never fence them.
+    pub is_drill: bool,
 }
 
 /// What happens to the sessions and the signing keys of the old cluster.
@@ -66,6 +68,12 @@ impl State {
             .ok_or(LoadError::Contradiction("they name no cluster"))?;
         let facts = ClusterFacts {
             cluster_id: new.id,
+            ancestors: if new.is_drill {
+                Vec::new()
+            } else {
+                self.lineage().0
+            },
+            is_drill: new.is_drill,
             ..ClusterFacts::clone(facts)
         };
         let index = self
@@ -108,6 +116,8 @@ impl State {
             OldSessions::Resurrect => {}
         }
         self.append_audit(vec![new.record]);
+        // The only member of the new cluster runs this release, so it can read the ancestors.
+        self.raise_level(LINEAGE_LEVEL);
         // No subscriber may continue from a position of the old cluster.
         self.put_revocations_floor(index);
         // The caller stores the whole state, and no other part of the node uses the events.
@@ -123,9 +133,66 @@ const REASON_OF_DOUBT: &str =
 const REASON_OF_LINK: &str =
     "the cluster was restored, and the provider may have ended this login since the backup";
 
-/// Applies an export: ends what ended after the backup was made. Call these functions before
-/// [`State::restore`].
+/// These functions apply revocations that the state lacks. Call them before [`State::restore`].
 impl State {
+    /// Revokes the sessions that `other` has revoked or no longer contains. The two states share
+    /// their history up to the index `fork`.
+    pub fn end_revoked_in(&mut self, other: &Self, fork: LogIndex) {
+        let at = self.last_at();
+        let shared: Vec<_> = self.indexes.live.range(0, fork.saturating_add(1)).collect();
+        for rev in shared {
+            let is_revoked = other.session_by_rev(rev).is_none_or(|session| {
+                let status = other.session_status(&session, at);
+                matches!(status, SessionStatus::Ended(ending) if !matches!(ending.cause, Cause::Expired(_)))
+            });
+            if is_revoked {
+                self.end_later(rev, at);
+            }
+        }
+        for (id, expires_at) in other.early_ends_after(fork).into_iter().flatten() {
+            self.end_early(&id, expires_at, at);
+        }
+    }
+
+    /// Keeps only the sessions and API keys that are still valid and unchanged in `later`, a later
+    /// state of the same cluster. Each session gets the earlier of its two deadlines.
+    pub fn retain_valid_in(&mut self, later: &Self) {
+        let (fork, at) = (self.last_applied, later.last_at());
+        self.end_revoked_in(later, fork);
+        let revs: Vec<_> = self.indexes.live.range(0, LogIndex::MAX).collect();
+        for rev in revs {
+            let Some((old, new)) = self.session_by_rev(rev).zip(later.session_by_rev(rev)) else {
+                continue;
+            };
+            if later.session_status(&new, at) != SessionStatus::Active
+                || old.user_id != new.user_id
+                || Fingerprint::of_session(&old) != Fingerprint::of_session(&new)
+            {
+                self.end_later(rev, at);
+                continue;
+            }
+            let idle_timeout_ms = capped(old.idle_timeout_ms, new.idle_timeout_ms);
+            if idle_timeout_ms != old.idle_timeout_ms {
+                self.put_session(
+                    &old,
+                    Session {
+                        idle_timeout_ms,
+                        ..Session::clone(&old)
+                    },
+                );
+            }
+            self.end_early(&old.id, new.expires_at, at);
+        }
+        for logout in later.tables.logouts.range(fork.saturating_add(1)..) {
+            self.keep_logout(KeptLogout::clone(logout));
+        }
+        self.retain_api_keys(|key| {
+            later
+                .api_key(key.id)
+                .is_some_and(|new| new.hash == key.hash)
+        });
+    }
+
     /// Ends the sessions that a later revocation covers.
     pub fn end_revoked(&mut self, scope: &RevocationScope, at: Timestamp) {
         let revs: Vec<LogIndex> = match scope {
@@ -209,13 +276,16 @@ impl State {
         }
     }
 
-    /// Retains a provider logout from [`State::provider_logouts_after`], so that an ID token issued
+    /// Retains a provider logout from a revocation log file, so that an ID token issued
     /// before that logout cannot start a session in the new cluster either.
     ///
     /// # Errors
     /// If the bytes are not an encoded logout.
     pub fn keep_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
-        let kept: KeptLogout = codec::decode(bytes)?;
+        codec::decode(bytes).map(|logout| self.keep_logout(logout))
+    }
+
+    fn keep_logout(&mut self, kept: KeptLogout) {
         if self.tables.logouts.get(kept.index).is_none() {
             while let Some(oldest) = self.tables.logouts.first().cloned()
                 && oldest.next.is_none()
@@ -227,7 +297,6 @@ impl State {
             self.tables.logouts.put(kept, &mut self.ledger);
             self.ledger.take();
         }
-        Ok(())
     }
 
     /// Ends a session if its token or its claims were replaced after the backup.

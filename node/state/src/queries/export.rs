@@ -1,10 +1,9 @@
 //! The additional data for a revocation export: sessions whose token or claims have changed.
 
 use crate::rows::StoredOutcome;
-use crate::{Frozen, STAMP_AGE_MAX_MS, State, TOMBSTONE_LIFE_MIN_MS};
-use curfew_model::codec;
+use crate::{Frozen, State};
 use curfew_model::command::COMMAND_ID_LIFE_MS;
-use curfew_model::domain::{LogIndex, Session, SessionId, Timestamp};
+use curfew_model::domain::{LogIndex, Session, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,36 +18,6 @@ impl State {
     #[must_use]
     pub fn users_changed_after(&self, after: LogIndex) -> Option<LogIndex> {
         Some(self.floor().other_user_at).filter(|index| *index > after)
-    }
-
-    /// The sessions without a user that an entry after this index has ended. No revocation names
-    /// them. No such entry is older than `from`, and `since` is when the caller last asked. `None` if
-    /// the records of such sessions may have been deleted.
-    #[must_use]
-    pub fn ended_without_user_after(
-        &self,
-        after: LogIndex,
-        from: Timestamp,
-        since: Timestamp,
-    ) -> Option<Vec<SessionId>> {
-        if self.last_at().ms_since(since) > TOMBSTONE_LIFE_MIN_MS - STAMP_AGE_MAX_MS {
-            return None;
-        }
-        let ends = [&self.indexes.ends, &self.indexes.key_ends];
-        let recent = ends.into_iter().flat_map(|it| it.range((from, 0)..));
-        let ended = recent
-            .filter_map(|(_, rev)| self.session_by_rev(*rev))
-            .filter(|it| it.user_id.is_none() && it.ended.iter().any(|it| it.index > after));
-        Some(ended.map(|it| it.id).collect())
-    }
-
-    /// The logouts at providers after this index, for [`State::keep_provider_logout`].
-    pub fn provider_logouts_after(&self, after: LogIndex) -> impl Iterator<Item = Vec<u8>> {
-        let later = (Bound::Excluded(after), Bound::Unbounded);
-        self.tables
-            .logouts
-            .range(later)
-            .map(|it| codec::encode(&**it))
     }
 
     /// The sessions whose records an entry after this index has changed, as the remembered outcomes

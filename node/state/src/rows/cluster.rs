@@ -1,7 +1,7 @@
 //! The rows about the cluster: its identity, its time, its settings and its signing keys.
 
 use crate::table::Record;
-use curfew_model::codec::LevelNumber;
+use curfew_model::codec::{LevelNumber, Since};
 use curfew_model::domain::{
     CaRing, ClusterId, JwtTyp, Keyring, LogIndex, NodeId, PolicyInForce, StoreUuid, Timestamp,
 };
@@ -23,6 +23,12 @@ pub struct ClusterFacts {
     /// have 1.
     #[serde(with = "LevelNumber")]
     pub format_level: u32,
+    /// The clusters that this one replaces; see [`Lineage`](crate::Lineage).
+    #[serde(with = "Since::<23>")]
+    pub(crate) ancestors: Vec<(ClusterId, LogIndex)>,
+    /// Whether this cluster is a restore drill, which replaces nothing and writes no backups.
+    #[serde(with = "Since::<23>")]
+    pub(crate) is_drill: bool,
 }
 
 impl Record for ClusterFacts {

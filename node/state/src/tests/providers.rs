@@ -371,33 +371,20 @@ fn signal_is_no_trial_of_the_back_channel() {
 }
 
 #[test]
-fn restore_with_parts_keeps_later_logouts() {
+fn restore_of_an_older_backup_keeps_later_logouts() {
     let [mut world, mut backup] = [(); 2].map(|()| {
         let mut world = World::with_provider();
         world.save_without_user(1, Some(link(Some("a"), 10)));
         world.save_without_user(2, Some(link(Some("b"), 10)));
         world
     });
-    let (after, since) = (world.index, world.now);
     world.log_out(Some("a"), 20);
-    let ended = world
-        .state
-        .ended_without_user_after(after, since, since)
-        .unwrap();
-    assert_eq!(ended.len(), 1);
-    backup.state.end_session(&ended[0], world.now);
-    for logout in world.state.provider_logouts_after(after) {
-        (0..2).for_each(|_| backup.state.keep_provider_logout(&logout).unwrap());
-    }
+    backup.state.retain_valid_in(&world.state);
+    // A revocation log file may contain the same logout again.
+    let logout = curfew_model::codec::encode(&**world.state.tables.logouts.first().unwrap());
+    backup.state.keep_provider_logout(&logout).unwrap();
     backup.restore(crate::OldSessions::Resurrect);
     backup.reload();
     assert_eq!(backup.state.count_active_at(backup.now), 1);
     assert!(backup.state.logout_of(&link(Some("a"), 10)).is_some());
-
-    world.wait(crate::TOMBSTONE_LIFE_MIN_MS);
-    world.trim();
-    assert_eq!(
-        world.state.ended_without_user_after(after, since, since),
-        None
-    );
 }

@@ -89,6 +89,7 @@ fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
         now,
         sessions,
         record,
+        is_drill: false,
     }
 }
 
@@ -368,4 +369,28 @@ fn replaced_api_key_is_revoked() {
         world.state.api_key(key).is_none()
             && world.state.api_key_by_hash(&SecretHash([42; 32])).is_none()
     );
+}
+
+#[test]
+fn restores_record_their_ancestors_and_drills_do_not() {
+    let mut world = backed_up();
+    let original = world.state.lineage();
+    let (old, fork) = original.0[0];
+    let index = world.restore(end());
+    world.reload();
+    let restored = world.state.lineage();
+    assert_eq!(restored.0, [(old, fork), (NEW, index)]);
+    let continued = crate::Lineage(vec![(old, fork + 9)]);
+    assert_eq!(restored.fork_with(&continued), Some(fork));
+    assert!(restored.may_descend_from(old, fork) && !original.may_descend_from(NEW, index));
+    assert!(!restored.may_descend_from(ClusterId(9), 1) && !world.state.is_drill());
+
+    let drill = NewCluster {
+        id: ClusterId(9),
+        is_drill: true,
+        ..new_cluster(world.now, OldSessions::Resurrect)
+    };
+    world.state.restore(drill).unwrap();
+    assert!(world.state.is_drill());
+    assert_eq!(world.state.lineage().fork_with(&restored), None);
 }

@@ -1,8 +1,11 @@
 //! Backups by the built program: one that is made while the node serves, and the cluster that is
 //! restored from it.
 
-mod parts;
+mod archive;
+mod destination;
+mod released;
 mod s3;
+mod several_clusters;
 
 use crate::node::{
     ApiClient, CommandExt as _, TestFolders, curfew, exit_reason, run_curfew, serve, text,
@@ -377,7 +380,7 @@ fn node_makes_the_first_scheduled_backup_at_once() {
     let backups: Vec<_> = fs::read_dir(&directory)
         .expect("the folder")
         .map(|entry| entry.expect("an entry").path())
-        .filter(|path| !path.ends_with("revocations"))
+        .filter(|path| !path.ends_with("changes"))
         .collect();
     assert_eq!(backups.len(), 1, "{backups:?}");
     let cluster = ApiClient::admin(&node).get("/admin/v1/cluster").body;

@@ -6,8 +6,10 @@ use curfew_server::bucket::{Bucket, S3Address, S3Settings};
 use serde_json::json;
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use test_support::http::HttpConnection;
 use test_support::{Process, ServeProcess, clean_command, free_address, wait_until};
 
@@ -50,6 +52,20 @@ impl Storage {
         format!("http://{}", self.address)
     }
 
+    /// Starts a node that backs up to `s3://backups/daily`, and waits for its first backup.
+    fn start_node(&self, endpoint: &str, data_dir: &Path) -> ServeProcess {
+        let mut command = curfew();
+        command
+            .env("CURFEW__BACKUP__DIRECTORY", "s3://backups/daily")
+            .env("CURFEW__BACKUP__S3_ENDPOINT", endpoint)
+            .env("CURFEW__BACKUP__S3_ALLOW_HTTP", "true")
+            .env("CURFEW__BACKUP__S3_CREDENTIALS_FILE", &self.credentials)
+            .env("NO_PROXY", "*");
+        let node = ServeProcess::spawn(&mut command, data_dir);
+        node.wait_for_stderr("a backup was made by=\"schedule\"");
+        node
+    }
+
     /// Runs a command, and returns what it printed.
     #[track_caller]
     fn curfew(&self, args: &[&str], succeeds: bool) -> String {
@@ -78,16 +94,7 @@ fn backup_in_a_bucket_is_restored() {
         home.path("new"),
         "s3://backups/curfew/state.backup",
     );
-    let mut command = curfew();
-    command
-        .env("CURFEW__BACKUP__DIRECTORY", "s3://backups/daily")
-        .env("CURFEW__BACKUP__S3_ENDPOINT", storage.endpoint());
-    command
-        .env("CURFEW__BACKUP__S3_ALLOW_HTTP", "true")
-        .env("CURFEW__BACKUP__S3_CREDENTIALS_FILE", &storage.credentials)
-        .env("NO_PROXY", "*");
-    let node = ServeProcess::spawn(&mut command, &old);
-    node.wait_for_stderr("a backup was made by=\"schedule\"");
+    let node = storage.start_node(&storage.endpoint(), &old);
     let (admin, root_key) = (format!("http://{}", node.admin), old.join("root.key"));
     let make = [
         "backup",
@@ -181,6 +188,61 @@ fn backup_in_a_bucket_is_restored() {
         matches!(&listed[..], [own, _] if own.name.starts_with("curfew-1-") && own.written > 0),
         "{listed:?}"
     );
+}
+
+/// Forwards requests to `target`. When `swallow` is set, the next PUT is never answered.
+fn unreliable_proxy(target: SocketAddr, swallow: Arc<AtomicBool>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address");
+    let forward = move |mut client: TcpStream, swallow: Arc<AtomicBool>| -> std::io::Result<u64> {
+        // The server closes the connection after each response.
+        let mut method = [0; 3];
+        client.read_exact(&mut method)?;
+        if &method == b"PUT" && swallow.swap(false, Ordering::SeqCst) {
+            return std::io::copy(&mut client, &mut std::io::sink());
+        }
+        let server = TcpStream::connect(target)?;
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::io::copy(&mut method.chain(&client), &mut &server));
+            let copied = std::io::copy(&mut &server, &mut &client);
+            client.shutdown(Shutdown::Both).and(copied)
+        })
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let swallow = swallow.clone();
+            std::thread::spawn(move || forward(client, swallow));
+        }
+    });
+    address
+}
+
+/// The test's deadline is shorter than the five minutes that a connection may stay silent.
+#[test]
+fn unanswered_put_is_retried() {
+    let home = TestFolders::new();
+    let Some(storage) = Storage::start(&home) else {
+        return;
+    };
+    let (swallow, data_dir) = (Arc::new(AtomicBool::new(false)), home.path("node"));
+    let proxy = unreliable_proxy(storage.address, swallow.clone());
+    let node = storage.start_node(&format!("http://{proxy}"), &data_dir);
+    swallow.store(true, Ordering::SeqCst);
+    wait_until("a PUT hangs", || !swallow.load(Ordering::SeqCst));
+    ApiClient::root(&node).start("ada");
+    wait_until("the login is archived", || {
+        let check = [
+            "backup",
+            "check",
+            "s3://backups/daily",
+            "--json",
+            "--data-dir",
+            text(&data_dir),
+        ];
+        storage
+            .curfew(&check, true)
+            .contains("\"sessions_that_stay\":1")
+    });
 }
 
 #[test]

@@ -65,6 +65,21 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it changes the machine; scripts/check-service runs it",
     ),
     (
+        "docs/run/disaster-recovery.md",
+        "sudo ",
+        "it needs root; the tests in backup/ run the same restores",
+    ),
+    (
+        "docs/run/disaster-recovery.md",
+        "7f3ac210",
+        "it is the output of those commands",
+    ),
+    (
+        "docs/run/disaster-recovery.md",
+        "kubectl ",
+        "it needs Kubernetes",
+    ),
+    (
         "docs/run/backup.md",
         "AWS_ACCESS_KEY_ID",
         "the environment of the next command",
@@ -249,7 +264,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/backup.md",
-        "Check it",
+        "Verify the file",
         "export CURFEW_CLUSTER_SECRET=$(cat cluster.secret)",
     ),
     (

@@ -11,6 +11,10 @@ use crate::names::AUTH_JS_SESSIONS;
 /// Only the adapters of Auth.js write these keys.
 const AUTH_JS_INDEXES: [&str; 2] = ["user:account:by-user-id:*", "user:session:by-user-id:*"];
 
+/// The one-time login links of Auth.js. They have no TTL, so they must be sessions: restoring an
+/// older backup would bring back a used link that is a non-session value.
+const AUTH_JS_LINKS: &str = "user:token:";
+
 /// What Better Auth keeps about all sessions of a user.
 const BETTER_AUTH_INDEXES: [&str; 2] = ["active-sessions-*", "revoked-sessions-before-*"];
 
@@ -38,6 +42,9 @@ pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
                 .iter()
                 .any(|start| covers(start, &it.pattern))
             || !it.any(Sampled::can_be_session)
+                && !bases
+                    .iter()
+                    .any(|base| it.pattern.starts_with(&format!("{base}{AUTH_JS_LINKS}")))
                 && (is_named_plain(it)
                     || bases.iter().any(|base| is_auth_js_record(it, base))
                     || has_logins && is_permanent_record(it))
@@ -59,8 +66,10 @@ pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
             exceptions.extend(needed);
         }
     }
-    // The sample need not have a session of Auth.js.
-    let sessions = bases.iter().map(|it| format!("{it}{AUTH_JS_SESSIONS}*"));
+    // The sample may contain no Auth.js sessions or login links.
+    let sessions = bases.iter().flat_map(|base| {
+        [AUTH_JS_SESSIONS, AUTH_JS_LINKS].map(|prefix| format!("{base}{prefix}*"))
+    });
     exceptions
         .extend(sessions.filter(|it| proposed.iter().any(|shape| covers(&shape.pattern, it))));
     proposed.retain(|shape| shape.any(|it| !exceptions.iter().any(|no| matches(no, &it.key))));
@@ -114,13 +123,7 @@ fn auth_js_base<'s>(shape: &'s Shape) -> Option<&'s str> {
 }
 
 fn is_auth_js_record(shape: &Shape, base: &str) -> bool {
-    let starts = [
-        "user:*",
-        "user:account:",
-        "user:email:",
-        "user:token:",
-        "authenticator:",
-    ];
+    let starts = ["user:*", "user:account:", "user:email:", "authenticator:"];
     shape.pattern.strip_prefix(base).is_some_and(|rest| {
         AUTH_JS_INDEXES.contains(&rest) || starts.iter().any(|it| rest.starts_with(it))
     })

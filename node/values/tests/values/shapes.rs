@@ -95,7 +95,10 @@ fn records_of_auth_js_are_plain() {
                 found.plain_patterns,
                 ["user:*", "user:session:by-user-id:*"].map(|it| format!("{base}{it}"))
             );
-            assert_eq!(found.plain_exceptions, [format!("{base}user:session:*")]);
+            assert_eq!(
+                found.plain_exceptions,
+                ["session", "token"].map(|kind| format!("{base}user:{kind}:*"))
+            );
             assert!(found.user_fields.is_empty());
         }
         assert_eq!(

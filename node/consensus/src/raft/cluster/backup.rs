@@ -1,12 +1,13 @@
-//! Cluster operations for backups: taking a new snapshot of this node, and building the membership
-//! of a restored cluster.
+//! Cluster operations for backups and restores: taking a snapshot, fencing a replaced cluster, and
+//! building the membership of a restored one.
 
 use super::handle::Cluster;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
+use crate::raft::peers::former_cluster::{OldCluster, OtherCluster};
 use crate::raft::peers::local::Advertised;
 use crate::raft::peers::wire::{BackupStatus, ProductionReadiness};
 use bytes::Bytes;
-use curfew_model::domain::{NodeId, StoreUuid};
+use curfew_model::domain::{ClusterId, NodeId, StoreUuid};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_store::SnapshotFile;
 use openraft::Membership;
@@ -34,6 +35,31 @@ impl Cluster {
     pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
         let provision = &self.0.status.provision;
         visit(&mut provision.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Stops this node from serving because it has found a fence marker at this location.
+    pub fn fence(&self, successor: ClusterId, marker: &str) {
+        let undo = format!("stop the new cluster, delete {marker}");
+        self.0.local.contradiction.replaced_by(successor, &undo);
+    }
+
+    /// Records that a related cluster is writing to the backup destination.
+    pub fn note_other_cluster(&self, other: ClusterId, is_successor: bool) {
+        self.0.local.note_cluster(Some(other), is_successor);
+    }
+
+    /// The cluster that has fenced this node, or another cluster that it has seen recently.
+    #[must_use]
+    pub fn other_cluster(&self) -> Option<OtherCluster> {
+        let local = &self.0.local;
+        match local.cluster_id().zip(local.contradiction.successor()) {
+            Some((own, other)) => Some(OtherCluster {
+                own,
+                other,
+                old: OldCluster::This,
+            }),
+            None => local.former_cluster.recent_meeting(local.clock.boot()),
+        }
     }
 
     /// Builds a snapshot of everything that this node has applied, unless such a snapshot exists.

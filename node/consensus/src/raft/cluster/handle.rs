@@ -228,14 +228,6 @@ impl Cluster {
             .or_else(|| self.0.changes.announcer.silence())
     }
 
-    /// Names another cluster that runs with the secret of this one; `None` if this node has not met
-    /// one recently.
-    #[must_use]
-    pub fn other_cluster(&self) -> Option<String> {
-        let local = &self.0.local;
-        local.former_cluster.recent_meeting(local.clock.boot())
-    }
-
     /// Why the other members cannot reach this node at the address in its settings; `None` when
     /// they can, or when this node has not asked them yet.
     #[must_use]

@@ -149,6 +149,7 @@ fn state_machine(
 ) -> Result<(StateMachine, AppliedIndex, Arc<Mutex<MemberHistory>>), String> {
     let Recovered {
         view,
+        changes,
         writer,
         last,
         membership,
@@ -161,6 +162,7 @@ fn state_machine(
     let (applied, follow_applied) = watch::channel(last.map_or(0, |last| last.index));
     let machine = StateMachine {
         state: writer,
+        changes,
         tables: local.store.tables.clone(),
         snapshots: local.store.snapshots.clone(),
         disk: local.store.health.clone(),

@@ -2,7 +2,7 @@
 //! restored from copies and another majority continues from an older state. Such a node must stop
 //! serving (G5).
 
-use curfew_model::domain::{LogIndex, NodeId};
+use curfew_model::domain::{ClusterId, LogIndex};
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,6 +21,7 @@ pub(crate) struct Contradiction(Arc<FoundContradiction>);
 struct FoundContradiction {
     file: HistoryFile,
     why: OnceLock<String>,
+    successor: OnceLock<ClusterId>,
     appeared: Notify,
     digests: Mutex<VecDeque<(LogIndex, [u8; 32])>>,
 }
@@ -35,6 +36,7 @@ impl Contradiction {
         Self(Arc::new(FoundContradiction {
             file,
             why,
+            successor: OnceLock::new(),
             appeared: Notify::new(),
             digests: Mutex::default(),
         }))
@@ -63,14 +65,21 @@ impl Contradiction {
         });
     }
 
-    /// A member has continued this cluster as another one. That may be the operator's mistake, so
-    /// this lasts only as long as the process.
-    pub(crate) fn replaced_by(&self, member: NodeId) {
+    /// Fences this node because a restore or a recovery has replaced its cluster. The operator may
+    /// have made a mistake, so this lasts only until the process exits. `undo` lists the steps to
+    /// take before restarting the node in that case.
+    pub(crate) fn replaced_by(&self, successor: ClusterId, undo: &str) {
+        let _ = self.0.successor.set(successor);
         self.stop(&format!(
-            "node {member} has replaced this cluster by `curfew recover quorum --before`, so this node serves nothing. If this cluster has \
-             worked after that entry, the recovery was a mistake: stop node {member}, and restart this node. Otherwise stop this node, and \
-             let it join the new cluster with an empty data directory"
+            "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
+             node no longer serves requests. Stop it, and join it to the new cluster with an empty \
+             data directory. If the replacement was a mistake, {undo}, and then restart this node"
         ));
+    }
+
+    /// The cluster that has fenced this node.
+    pub(crate) fn successor(&self) -> Option<ClusterId> {
+        self.0.successor.get().copied()
     }
 
     /// Returns whether the node has served until now.

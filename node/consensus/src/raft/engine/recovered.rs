@@ -5,13 +5,15 @@ use super::failed_entry::try_apply;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
 use bytes::Bytes;
 use curfew_model::domain::{LogIndex, NodeId};
-use curfew_state::{Loader, Row, State, StateWriter, View};
+use curfew_state::{ChangeTracker, Loader, Row, State, StateWriter, View};
 use curfew_store::{LogEntry, LogPos, Opened, Payload, StoreError};
 
 /// The state of a node, as read from its disk.
 pub struct Recovered {
     /// The state, ready for readers.
     pub view: View,
+    /// The rows that have changed since the last checkpoint, if they are tracked.
+    pub changes: Option<ChangeTracker>,
     /// Only the state machine changes the state.
     pub(crate) writer: StateWriter,
     /// The last applied entry.
@@ -26,7 +28,20 @@ pub struct Recovered {
 /// # Errors
 /// A sentence for the operator, when the store is damaged or an entry cannot be applied.
 pub fn recover(opened: &Opened) -> Result<Recovered, String> {
+    recover_tracking(opened, |_| None)
+}
+
+/// Like [`recover`]. If `track` returns a tracker for the state in the tables, that tracker receives
+/// all later changes, beginning with those of the replayed entries.
+///
+/// # Errors
+/// Same as [`recover`].
+pub fn recover_tracking(
+    opened: &Opened,
+    track: fn(&State) -> Option<ChangeTracker>,
+) -> Result<Recovered, String> {
     let mut replay = Replay::from_tables(opened)?;
+    replay.changes = track(&replay.state);
     if let Some(committed) = opened.log.committed().max(opened.log.promised()) {
         replay.apply_log(opened, committed.index, |at, membership, rows| {
             opened.tables.queue(at, membership, rows)
@@ -38,6 +53,7 @@ pub fn recover(opened: &Opened) -> Result<Recovered, String> {
     let writer = StateWriter::new(replay.state);
     Ok(Recovered {
         view: writer.view().clone(),
+        changes: replay.changes,
         writer,
         last: replay.last,
         membership: replay.membership,
@@ -114,6 +130,7 @@ pub fn recover_before(
 /// A state, its last entry, and its last membership with the position.
 struct Replay {
     state: State,
+    changes: Option<ChangeTracker>,
     last: Option<LogPos>,
     membership: (Option<LogPos>, Bytes),
 }
@@ -132,6 +149,7 @@ impl Replay {
             .map_err(|error| error.to_string())?;
         Ok(Self {
             state,
+            changes: None,
             last: meta.last_applied,
             membership: meta.membership.unwrap_or_default(),
         })
@@ -169,6 +187,9 @@ impl Replay {
             }
             for LogEntry { at, payload } in entries {
                 let rows = self.apply(at, payload)?;
+                if let Some(changes) = &self.changes {
+                    changes.record(&self.state, &rows);
+                }
                 let (changed_at, members) = &self.membership;
                 let membership = (*changed_at == Some(at)).then(|| (at, members.clone()));
                 changed(at, membership, rows).map_err(|error| error.to_string())?;

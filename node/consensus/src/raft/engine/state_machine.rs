@@ -17,7 +17,7 @@ use bytes::Bytes;
 use curfew_model::command::{Event, Outcome, Request};
 use curfew_model::domain::{LogIndex, NodeId, Stamp};
 use curfew_platform::clock::{Clock, ClusterClock};
-use curfew_state::{Applied, Frozen, Loader, Row, StateWriter};
+use curfew_state::{Applied, ChangeTracker, Frozen, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -49,6 +49,8 @@ pub trait Listener: Send + Sync + 'static {
 pub(crate) struct StateMachine {
     pub(crate) state: StateWriter,
     pub(crate) tables: Tables,
+    /// Receives the changed rows if this node archives them.
+    pub(crate) changes: Option<ChangeTracker>,
     pub(crate) snapshots: Snapshots,
     pub(crate) disk: Health,
     pub(crate) time: ClusterClock,
@@ -177,6 +179,9 @@ impl StateMachine {
             self.last = Some(at);
         }
         self.time.applied(state.last_at(), state.recoveries());
+        if let Some(changes) = &self.changes {
+            changes.record(&state, &rows);
+        }
         Ok((answers, rows, events, membership))
     }
 
@@ -298,6 +303,9 @@ impl RaftStateMachine<Engine> for StateMachine {
         let old = {
             let mut shown = self.state.write();
             self.time.applied(last_at, recoveries);
+            if let Some(changes) = &self.changes {
+                changes.reset(&state);
+            }
             std::mem::replace(&mut *shown, state)
         };
         machine::spawn_blocking(move || drop(old));

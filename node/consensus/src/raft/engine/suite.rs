@@ -97,6 +97,7 @@ impl StoreBuilder<Engine, LogStorage, OverTheWire, TempDir> for EmptyStores {
         let opened = Store::open(&settings, StoreUuid([7; 16])).expect("a fresh store");
         let contradiction = Contradiction::new(opened.history);
         let machine = StateMachine {
+            changes: None,
             state: StateWriter::new(State::default()),
             tables: opened.tables,
             snapshots: opened.snapshots,

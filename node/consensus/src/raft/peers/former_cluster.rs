@@ -7,10 +7,60 @@
 use super::wire::Hello;
 use curfew_model::domain::{ClusterId, NodeId};
 use curfew_platform::clock::BootTime;
+use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// How long a meeting of two clusters is reported, milliseconds. The old members connect more often.
+/// How long another cluster is reported after it was last seen, in milliseconds. A running cluster
+/// is seen more often than this.
 const REPORTED_MS: u64 = 15_000;
+
+/// Which of two clusters was replaced by the other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OldCluster {
+    /// This node's cluster.
+    This,
+    /// The other cluster.
+    Other,
+    /// Neither cluster is known to descend from the other.
+    Unknown,
+}
+
+/// A second cluster that is running with the same cluster secret.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OtherCluster {
+    /// The ID of this node's cluster.
+    pub own: ClusterId,
+    /// The ID of the other cluster.
+    pub other: ClusterId,
+    /// Which of them is the old one.
+    pub old: OldCluster,
+}
+
+/// The first sentence is the title of a finding, and the rest is the remedy.
+impl fmt::Display for OtherCluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { own, other, old } = self;
+        match old {
+            OldCluster::This => write!(
+                f,
+                "this cluster, {own}, is the old one, and {other} was restored from it"
+            ),
+            OldCluster::Other => write!(
+                f,
+                "cluster {other} is the old one, and this cluster, {own}, replaces it"
+            ),
+            OldCluster::Unknown => write!(
+                f,
+                "of this cluster, {own}, and {other}, the old one has the lower log index"
+            ),
+        }?;
+        f.write_str(
+            ". Stop the nodes of the cluster that you no longer use. If both have served \
+             applications, each lacks the other's revocations, so read \"Two clusters are running\" \
+             in docs/run/disaster-recovery.md before you erase a disk",
+        )
+    }
+}
 
 /// A member of another cluster that has connected to this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,8 +74,8 @@ pub(crate) struct ForeignMember {
 pub(crate) struct FormerCluster {
     caller: Mutex<Option<ForeignMember>>,
     answered: Mutex<Option<ClusterId>>,
-    /// The last meeting with another cluster: when it was, and the text for the operator.
-    meeting: Mutex<Option<(BootTime, String)>>,
+    /// The other cluster that was seen most recently, and when.
+    meeting: Mutex<Option<(BootTime, OtherCluster)>>,
 }
 
 impl FormerCluster {
@@ -49,27 +99,13 @@ impl FormerCluster {
         }
     }
 
-    /// Notes a peer that has proven that it has the cluster secret, if it is of another cluster.
-    pub(crate) fn note_meeting(&self, mine: &Hello, theirs: &Hello, now: BootTime) {
-        if let (Some(own), Some(other)) = (mine.cluster, theirs.cluster)
-            && own != other
-        {
-            let why = format!(
-                "node {} is running in cluster {other}, but this node is in cluster {own}; stop \
-                 the nodes of the old cluster. After a restore or a recovery, the old cluster is \
-                 the one with the lower log index. If the old cluster was healthy, the new one \
-                 may lack its revocations: read \"Undo a recovery\" in docs/run/failed-entry.md \
-                 before you erase a disk",
-                theirs.node_id
-            );
-            *lock(&self.meeting) = Some((now, why));
-        }
+    pub(crate) fn note_meeting(&self, other: OtherCluster, now: BootTime) {
+        *lock(&self.meeting) = Some((now, other));
     }
 
-    /// What is wrong and what to do, if this node has met another cluster recently.
-    pub(crate) fn recent_meeting(&self, now: BootTime) -> Option<String> {
-        let (at, why) = lock(&self.meeting).clone()?;
-        (now.ms_since(at) < REPORTED_MS).then_some(why)
+    pub(crate) fn recent_meeting(&self, now: BootTime) -> Option<OtherCluster> {
+        let (at, other) = (*lock(&self.meeting))?;
+        (now.ms_since(at) < REPORTED_MS).then_some(other)
     }
 
     pub(crate) fn caller(&self) -> Option<ForeignMember> {

@@ -32,7 +32,8 @@ pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = LAN_HANDSHAKE_MS + slack_ms(EARTH_M
 /// Part of the text that refuses a removed node. A verdict has no code, so this text is part of the
 /// protocol. Only [`refused_by_peer`] reads it.
 const WAS_REMOVED: &str = "was removed from the cluster";
-/// A refusal with these words stops the node that gets it from one of its members.
+/// A node stops serving if a refusal from one of its members' addresses contains this text. Released
+/// versions match on it, so it must not change.
 const WAS_REPLACED: &str = "was replaced after an entry that no member could apply";
 /// How many addresses of one host name are tried.
 const ADDRESSES_MAX: usize = 8;
@@ -184,9 +185,7 @@ async fn initiate(
     }
     local.round_trips.note_first(theirs.node_id, round_trip_us);
     local.former_cluster.note_answer(&theirs);
-    local
-        .former_cluster
-        .note_meeting(&mine, &theirs, local.clock.boot());
+    local.note_cluster(theirs.cluster, false);
     let needs = needed_secrets(local);
     let tag = key.prove(&transcript.and(DIALS, &needs));
     send(
@@ -199,8 +198,14 @@ async fn initiate(
     .await?;
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     if let PeerVerdict::Refused(why) = receive(&mut frames).await? {
-        if why.contains(WAS_REPLACED) && expected == Some(theirs.node_id) {
-            local.contradiction.replaced_by(theirs.node_id);
+        // The restored node at a member's address may have any node ID.
+        if why.contains(WAS_REPLACED)
+            && expected.is_some_and(|id| local.member(id).is_some())
+            && let Some(successor) = theirs.cluster
+        {
+            local
+                .contradiction
+                .replaced_by(successor, "stop the new cluster");
         }
         return Err(refused_by_peer(&why));
     }
@@ -253,9 +258,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     if !key.verify(&transcript.and(DIALS, &proof.needs), &proof.tag) {
         return Err(unproven(&theirs));
     }
-    local
-        .former_cluster
-        .note_meeting(&mine, &theirs, local.clock.boot());
+    local.note_cluster(theirs.cluster, false);
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     let facts = own_facts(local, needs);
     match check_peer(local, &facts, &theirs, &proof.needs).await {
@@ -278,9 +281,10 @@ async fn check_peer(
     if let Some(why) = local.contradiction.why() {
         return Err(why.to_owned());
     }
-    let is_replaced = |id: &ClusterId| local.store.history.read().replaces.contains(id);
-    if let Some(old) = theirs.cluster.filter(is_replaced) {
-        return Err(format!("the cluster {old} {WAS_REPLACED}"));
+    if let Some(old) = theirs.cluster.filter(|id| local.replaces(*id)) {
+        return Err(format!(
+            "the cluster {old} was replaced by a restore or a recovery, or {WAS_REPLACED}"
+        ));
     }
     evaluate(me, theirs, needs, known(local, theirs.node_id))?;
     local.admit_disk(theirs.node_id).await

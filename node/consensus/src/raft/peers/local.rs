@@ -5,7 +5,7 @@ use super::addresses::MovedMembers;
 use super::backoff::Backoff;
 use super::disks::Disks;
 use super::distance::{RoundTrips, slack_ms, write_us};
-use super::former_cluster::FormerCluster;
+use super::former_cluster::{FormerCluster, OldCluster, OtherCluster};
 use super::known_peers::{Announced, KnownPeers, SnapshotReceivers};
 use super::peer_warnings::PeerWarnings;
 use super::spares::Spares;
@@ -194,6 +194,30 @@ impl Local {
 
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.store.identity.cluster_id()
+    }
+
+    /// Whether this node's cluster descends from `other` through restores or recoveries.
+    pub(crate) fn replaces(&self, other: ClusterId) -> bool {
+        self.cluster_id() != Some(other)
+            && (self.view.read().lineage().includes(other)
+                || self.store.history.read().replaces.contains(&other))
+    }
+
+    /// Records that a cluster with the same secret is running, unless it is this node's cluster.
+    pub(crate) fn note_cluster(&self, other: Option<ClusterId>, is_successor: bool) {
+        if let Some((own, other)) = self
+            .cluster_id()
+            .zip(other)
+            .filter(|(own, other)| own != other)
+        {
+            let old = match (is_successor, self.replaces(other)) {
+                (true, _) => OldCluster::This,
+                (_, true) => OldCluster::Other,
+                _ => OldCluster::Unknown,
+            };
+            self.former_cluster
+                .note_meeting(OtherCluster { own, other, old }, self.clock.boot());
+        }
     }
 
     /// The handle of openraft; `None` while it starts, and when the data of this node contradicts

@@ -381,19 +381,21 @@ pub struct ProductionReadiness {
     pub memory_bytes: Option<u64>,
     /// Whether its scheduled backups are on the file system of its data.
     pub backs_up_to_own_disk: bool,
-    /// `None` if it does not write a revocation log alongside its backups.
+    /// The status of its archive, or `None` if archiving is off.
     pub parts: Option<PartsStatus>,
+    /// The clusters that have files in its backup destination but are not ancestors of its own.
+    #[serde(with = "codec::Since::<23>")]
+    pub foreign_backups: Vec<ClusterId>,
 }
 
-/// The parts in which a node notes what has ended since its backups.
+/// The status of a node's archive. Nodes below level 23 report their revocation log instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PartsStatus {
-    /// The time up to which the stored revocation log is complete. Until the first file is stored,
-    /// the time at which the node began writing.
+    /// The time up to which the archive is complete, or the node's start time if it doesn't know.
     pub until: Timestamp,
-    /// Whether parts are missing after the newest backup.
+    /// Whether files that a restore needs are missing.
     pub has_gap: bool,
-    /// Why the last attempt to write a part has failed.
+    /// Why the last attempt to read or write the archive failed.
     pub failure: Option<String>,
 }
 

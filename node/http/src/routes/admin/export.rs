@@ -10,10 +10,8 @@ use crate::routes::revocations::position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_backup::{
-    ChangedSession, EarlyEnd, EndedStep, ExistingApiKey, ExportPart, ExportedPolicy,
-    ExportedRevocation,
+    ChangedSession, EarlyEnd, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
-use curfew_consensus::raft::Cluster;
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
     ClusterId, Fingerprint, LogIndex, Policy, Position, RevocationEntry, Session, SessionId,
@@ -58,65 +56,6 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "no-store"))
         .json(part))
-}
-
-/// Where the next [`EndedStep`] begins.
-#[derive(Clone, Copy, Debug)]
-pub struct StepCursor {
-    /// The step begins after this position.
-    pub position: Position,
-    /// All that was acknowledged before this time is at or before the position.
-    pub until: Timestamp,
-    /// No later entry has an earlier time.
-    pub last_at: Timestamp,
-}
-
-/// Why there is no [`EndedStep`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NoStep {
-    /// The node reaches no majority, so it cannot know what has ended.
-    NotProved,
-    /// The state no longer has all that ended after the cursor.
-    Gap,
-}
-
-/// What ended after a cursor, and the next cursor. Without one, the step begins now.
-///
-/// # Errors
-/// See [`NoStep`].
-pub async fn next_step(
-    cluster: &Cluster,
-    from: Option<StepCursor>,
-) -> Result<(EndedStep, StepCursor), NoStep> {
-    let until = cluster.now();
-    cluster.barrier().await.map_err(|_| NoStep::NotProved)?;
-    let id = cluster.cluster_id().ok_or(NoStep::NotProved)?;
-    let (read, next, without_user, provider_logouts) = {
-        let state = cluster.view().read();
-        let next = StepCursor {
-            position: Position {
-                cluster: id,
-                index: state.last_applied(),
-            },
-            until,
-            last_at: state.last_at(),
-        };
-        let from = from.unwrap_or(next);
-        let after = from.position.index;
-        (
-            EndedSince::read(&state, id, Some(from.position), Some(from.until)),
-            next,
-            state.ended_without_user_after(after, from.last_at, from.until),
-            state.provider_logouts_after(after).collect(),
-        )
-    };
-    let export = export_part(read.map_err(|_| NoStep::Gap)?, until).await;
-    let step = EndedStep {
-        export: export.map_err(|_| NoStep::Gap)?,
-        without_user: without_user.map(|ids| ids.into_iter().map(AsText).collect()),
-        provider_logouts,
-    };
-    Ok((step, next))
 }
 
 async fn export_part(read: EndedSince, until: Timestamp) -> Result<ExportPart, Problem> {

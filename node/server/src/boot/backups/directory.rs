@@ -1,13 +1,12 @@
 //! The scheduled backups in a directory or a bucket: their names, their age, and which ones to delete.
 
 use super::files::{BackupFiles, NewBackup};
-use super::parts::{self, RevocationLogEnds};
+use super::parts;
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
 use curfew_backup::{BackupError, BackupHeader};
-use curfew_model::domain::{ClusterId, NodeId, Position, Timestamp};
+use curfew_model::domain::{ClusterId, NodeId, Timestamp};
 use rustix::fs::{Access, access};
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -51,7 +50,6 @@ pub(super) struct BackupDirectory {
     pub(super) files: BackupFiles,
     pub(super) path: PathBuf,
     pub(super) node: NodeId,
-    pub(super) writes_parts: bool,
     /// The last backup of this node, and when it was written by the clock of this node, Unix seconds.
     /// It shows how far the clock of the storage differs.
     pub(super) last_made: Option<(PathBuf, u64)>,
@@ -214,8 +212,6 @@ impl BackupDirectory {
         old.retain(|part| {
             let is_old = || match part.next_after {
                 Some(next) => next <= oldest,
-                // The node still adds to it. Without any part, a restore ends all sessions.
-                None if part.node == self.node && self.writes_parts => false,
                 None => self
                     .files
                     .header(&part.path)
@@ -227,30 +223,6 @@ impl BackupDirectory {
         });
         let removed = old.iter().map(|part| part.remove(&self.files));
         removed.fold(Ok(()), io::Result::and)
-    }
-
-    /// The position of the newest backup that any node has made of this cluster here.
-    pub(super) fn newest_of_cluster(&self, cluster: ClusterId) -> io::Result<Option<Position>> {
-        let (mut found, mut nodes) = (self.scheduled(ENDING)?, BTreeSet::new());
-        found.sort_by_cached_key(|it| std::cmp::Reverse((it.written, it.path.clone())));
-        let headers = found.iter().filter_map(|it| {
-            let header = (!nodes.contains(&it.node)).then(|| self.files.header(&it.path))?;
-            header
-                .ok()
-                .filter(|header| header.cluster == cluster && nodes.insert(it.node))
-        });
-        Ok(headers.map(|it| it.position()).max_by_key(|it| it.index))
-    }
-
-    /// Whether parts are missing between a backup and a later part.
-    pub(super) fn has_gap_after(
-        &self,
-        backup: Position,
-        ends: &mut RevocationLogEnds,
-    ) -> io::Result<bool> {
-        let parts = parts::after(parts::list(&self.files, &self.path)?, backup);
-        ends.keep_only(&parts);
-        Ok(parts::join(&parts, backup.index, |part| ends.read(&self.files, part)).is_err())
     }
 
     /// The files of this node and of former members, except those that belong to another cluster.
@@ -317,7 +289,7 @@ fn age_key(written: u64, now_seconds: u64) -> u64 {
 mod tests {
     use super::*;
     use curfew_backup::Protection;
-    use curfew_model::domain::LogIndex;
+    use curfew_model::domain::{LogIndex, Position};
     use std::time::Duration;
 
     const AT: Timestamp = Timestamp(1_767_261_600_123);
@@ -334,7 +306,6 @@ mod tests {
             files: BackupFiles::default(),
             path: path.to_owned(),
             node: 1,
-            writes_parts: true,
             last_made: None,
         }
     }
@@ -418,23 +389,20 @@ mod tests {
     }
 
     #[test]
-    fn newest_part_stays_while_the_node_writes_parts() {
+    fn revocation_log_is_deleted_up_to_the_oldest_backup() {
         let dir = tempfile::tempdir().unwrap();
         written_at_index(CLUSTER, 9, &dir.path().join(name(1, AT)), NOW);
         fs::create_dir(dir.path().join("revocations")).unwrap();
-        let parts = [(1, 2), (1, 4), (2, 4)].map(|(node, index)| {
+        let parts = [(1, 2), (1, 8), (2, 4)].map(|(node, index)| {
             let cluster = CLUSTER;
             let path = parts::path(dir.path(), node, Position { cluster, index });
             written_at_index(cluster, index + 2, &path, NOW);
             path
         });
-        let mut directory = directory(dir.path());
-        for writes_parts in [true, false] {
-            directory.writes_parts = writes_parts;
-            directory.remove_old_parts(NOW, 1, &FORMER).unwrap();
-            let left = parts.each_ref().map(|it| it.exists());
-            assert_eq!(left, [false, writes_parts, false]);
-        }
+        directory(dir.path())
+            .remove_old_parts(NOW, 1, &FORMER)
+            .unwrap();
+        assert_eq!(parts.map(|path| path.exists()), [false, true, false]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Backup locations: local files, or objects in S3-compatible storage if the path begins with
 //! `s3://`.
 
-use crate::bucket::{Bucket, S3Address, S3Settings, Upload, is_s3};
+use crate::bucket::{Bucket, BucketObject, S3Address, S3Settings, Upload, is_s3};
 use curfew_backup::{Backup, BackupError, BackupHeader, NewBackupFile};
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,41 +36,53 @@ impl BackupFiles {
         }
     }
 
-    /// Writes a small file or object at once, and creates its folder. An existing one is replaced.
-    pub(crate) fn put(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
-        if is_s3(path) {
-            let (bucket, address) = self.object(path)?;
-            return Ok(bucket.put(&address, bytes)?);
-        }
-        if let Some(Err(error)) = path.parent().map(fs::create_dir)
-            && error.kind() != io::ErrorKind::AlreadyExists
-        {
-            return Err(error);
-        }
-        let new = NewBackupFile::create(path)?;
-        new.file().write_all(&bytes)?;
-        new.finish()
+    /// Makes the next request read the credentials again, in case they have been replaced.
+    pub(crate) fn reconnect(&self) {
+        self.buckets
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
     }
 
-    /// Reads a file or an object from its beginning.
-    pub(crate) fn read(&self, path: &Path) -> Result<Box<dyn Read + Send>, BackupError> {
-        let begin = || -> io::Result<Box<dyn Read + Send>> {
-            if !is_s3(path) {
-                return Ok(Box::new(BufReader::new(fs::File::open(path)?)));
-            }
-            let (bucket, address) = self.object(path)?;
-            Ok(Box::new(BufReader::new(bucket.read(&address)?)))
-        };
-        begin().map_err(BackupError::Io)
+    /// Creates or replaces an object with a single request.
+    pub(crate) fn put_object(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
+        let (bucket, address) = self.object(path)?;
+        Ok(bucket.put(&address, bytes)?)
     }
 
-    /// Whether a path names a place with backups, and not one backup.
+    /// Opens a file or an object.
+    pub(crate) fn reader(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+        if !is_s3(path) {
+            return Ok(Box::new(BufReader::new(fs::File::open(path)?)));
+        }
+        let (bucket, address) = self.object(path)?;
+        Ok(Box::new(BufReader::new(bucket.read(&address)?)))
+    }
+
+    /// Whether a path is a backup destination, as opposed to a single file.
     #[must_use]
-    pub fn is_place(&self, path: &Path) -> bool {
+    pub fn is_destination(&self, path: &Path) -> bool {
         if !is_s3(path) {
             return path.is_dir();
         }
-        !matches!(self.size(path), Ok(Some(_))) && self.list(path).is_ok_and(|it| !it.is_empty())
+        !matches!(self.size(path), Ok(Some(_)))
+            && (self.list(path).is_ok_and(|files| !files.is_empty())
+                || self
+                    .subdirectories(path)
+                    .is_ok_and(|names| !names.is_empty()))
+    }
+
+    /// The names of the subdirectories. A missing directory has none.
+    pub(crate) fn subdirectories(&self, directory: &Path) -> io::Result<Vec<String>> {
+        if is_s3(directory) {
+            let address = directory.to_str().unwrap_or_default().parse()?;
+            return Ok(self.bucket(&address)?.list_prefixes(&address)?);
+        }
+        let names = match self.list(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            listed => listed?.into_iter().map(|(name, _)| name),
+        };
+        Ok(names.filter(|name| directory.join(name).is_dir()).collect())
     }
 
     /// Begins to write a backup.
@@ -104,7 +116,7 @@ impl BackupFiles {
     /// # Errors
     /// As [`Backup::open`].
     pub fn header(&self, path: &Path) -> Result<BackupHeader, BackupError> {
-        BackupHeader::read_from(self.read(path)?)
+        BackupHeader::read_from(self.reader(path)?)
     }
 
     /// How many bytes a backup has. `None` if it does not exist.
@@ -128,23 +140,28 @@ impl BackupFiles {
     /// # Errors
     /// As [`BackupFiles::size`].
     pub fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
+        let listed = self.list_with_sizes(directory)?.into_iter();
+        Ok(listed.map(|file| (file.name, file.written)).collect())
+    }
+
+    pub(crate) fn list_with_sizes(&self, directory: &Path) -> io::Result<Vec<BucketObject>> {
         if is_s3(directory) {
             let address = directory.to_str().unwrap_or_default().parse()?;
-            let found = self.bucket(&address)?.list(&address)?;
-            return Ok(found
-                .into_iter()
-                .map(|object| (object.name, object.written))
-                .collect());
+            return Ok(self.bucket(&address)?.list(&address)?);
         }
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let written = match entry.metadata() {
+            let metadata = match entry.metadata() {
                 // Another node has just renamed or deleted it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                found => u64::try_from(found?.mtime()).unwrap_or(0),
+                found => found?,
             };
-            found.extend(entry.file_name().into_string().map(|name| (name, written)));
+            found.extend(entry.file_name().into_string().map(|name| BucketObject {
+                name,
+                written: u64::try_from(metadata.mtime()).unwrap_or(0),
+                bytes: metadata.len(),
+            }));
         }
         Ok(found)
     }

@@ -1,10 +1,13 @@
-//! What a node stores automatically if `backup.directory` is set: scheduled backups, and a
-//! revocation log of what has ended since. Both are encrypted with the cluster secret.
+//! What a node does if `backup.directory` is set: it archives changes continuously, creates
+//! scheduled backups, and watches the destination for other clusters.
 
+mod archiving;
 mod blocking;
 pub(super) mod directory;
-mod drafts;
 pub(super) mod files;
+pub(super) mod inventory;
 pub(super) mod parts;
-pub(super) mod schedule;
-mod writer;
+mod schedule;
+mod storage;
+pub(super) mod tasks;
+mod watch;

@@ -1,12 +1,12 @@
-//! The revocation log files stored alongside the backups. Each records what ended in a range of log
-//! indexes, so that a restore can keep the other sessions. The ranges of different nodes overlap.
+//! The revocation log that version 0.2.0 stored alongside its backups. Later versions only read and
+//! delete it. Each file records what ended in a range of log indexes, and the ranges of different
+//! nodes overlap.
 //!
 //! A file is named `revocations/CLUSTER-NODE-INDEX.ended` and begins after that index. Its header
-//! specifies where it ends. A node keeps overwriting its newest file until it starts the next one.
+//! specifies where it ends.
 
 use super::files::BackupFiles;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Position};
-use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -34,6 +34,7 @@ impl RevocationLogFile {
     }
 }
 
+#[cfg(test)]
 pub(super) fn path(destination: &Path, node: NodeId, after: Position) -> PathBuf {
     let Position { cluster, index } = after;
     destination
@@ -98,35 +99,11 @@ pub(crate) fn join(
         })
 }
 
-/// Remembers where finished parts end, because each header costs a request.
-#[derive(Default)]
-pub(super) struct RevocationLogEnds(HashMap<PathBuf, LogIndex>);
-
-impl RevocationLogEnds {
-    pub(super) fn keep_only(&mut self, parts: &[RevocationLogFile]) {
-        let known = parts.iter().filter_map(|it| self.0.remove_entry(&it.path));
-        self.0 = known.collect();
-    }
-
-    pub(super) fn read(
-        &mut self,
-        files: &BackupFiles,
-        part: &RevocationLogFile,
-    ) -> Option<LogIndex> {
-        if let Some(end) = self.0.get(&part.path) {
-            return Some(*end);
-        }
-        let end = files.header(&part.path).ok()?.index;
-        self.0
-            .extend(part.next_after.map(|_| (part.path.clone(), end)));
-        Some(end)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::collections::HashMap;
     use std::fs;
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);

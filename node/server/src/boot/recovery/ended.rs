@@ -1,18 +1,18 @@
 //! Applies an export or the revocation log to a backup's state, ending everything that has ended
 //! since the backup.
 
-use super::other_clusters::end_by_other_cluster;
 use super::part::{Part, fingerprints};
-use crate::boot::backups::files::BackupFiles;
+use crate::boot::BootError;
+use crate::boot::backups::inventory::Destination;
 use crate::boot::backups::parts::{self, Gap, RevocationLogFile};
-use crate::boot::{BootError, secrets};
-use crate::config::NodeSecrets;
 use curfew_backup::{
     BackupError, BackupHeader, EndedStep, ExistingApiKey, ExportError, ExportLines, ExportPart,
     ExportedPolicy,
 };
 use curfew_model::codec::SEQUENCE_IDS_LEVEL;
-use curfew_model::domain::{AllScope, ApiKey, Fingerprint, LogIndex, RevocationScope, Timestamp};
+use curfew_model::domain::{
+    AllScope, ApiKey, Fingerprint, LogIndex, Position, RevocationScope, Timestamp,
+};
 use curfew_state::State;
 use std::fs::File;
 use std::io::BufReader;
@@ -21,16 +21,14 @@ use std::path::Path;
 /// A node that stores parts has one that is at most this old, milliseconds.
 const PART_AGE_MAX_MS: u64 = 10_000;
 
-/// The changes since a backup, according to an export or to the parts.
+/// The changes since a backup, according to an export, a revocation log, or an archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exported {
     /// Whether the limits of all policies since the backup are known. If not, every session ends.
     pub has_all_policies: bool,
     /// What was acknowledged before this time is known.
     pub until: Timestamp,
-    /// How many sessions of the backup stay active.
-    pub kept: u64,
-    /// How many of those have no user.
+    /// How many anonymous sessions stay active.
     pub kept_visitors: u64,
     /// How many sessions of the backup have ended since.
     pub ended: u64,
@@ -45,9 +43,9 @@ pub struct Exported {
 /// # Errors
 /// The export is of another cluster, begins after the backup or ends before it, or a line is
 /// missing or damaged.
-pub fn end_exported(
+pub(super) fn end_exported(
     state: &mut State,
-    backup: &BackupHeader,
+    taken: Position,
     path: &Path,
     now: Timestamp,
 ) -> Result<Exported, BootError> {
@@ -55,7 +53,7 @@ pub fn end_exported(
     let unusable = |error: ExportError| refuse(error.to_string());
     let file = File::open(path).map_err(|error| unusable(error.into()))?;
     let mut lines = ExportLines::begin(BufReader::new(file)).map_err(unusable)?;
-    let (start, taken) = (lines.start, backup.position());
+    let start = lines.start;
     if start.cluster != taken.cluster {
         return Err(refuse(format!(
             "is an export of the cluster {}, but the backup is of the cluster {}",
@@ -88,33 +86,30 @@ pub fn end_exported(
     Ok(changes.finish(until, Vec::new()))
 }
 
-/// Like [`end_exported`], with the parts in a place. `None` if it has none of the backup's cluster.
-/// The logouts of other clusters in that place count too.
+/// Like [`end_exported`], but reads the cluster's revocation log. Returns `None` if there is none.
 ///
 /// # Errors
-/// The parts have a gap, or one that cannot be read may have what no other has.
-pub fn end_by_parts(
+/// The log has a gap, or an unreadable file may contain revocations that no other file has.
+pub(super) fn end_by_parts(
     state: &mut State,
-    backup: &BackupHeader,
-    (files, place): (&BackupFiles, &Path),
-    found: &NodeSecrets,
+    (backup, made_at): (Position, Timestamp),
+    Destination {
+        files,
+        path,
+        secrets,
+    }: &Destination,
+    log_files: &[RevocationLogFile],
     now: Timestamp,
 ) -> Result<Option<Exported>, BootError> {
     let refuse = |why: String| {
-        let otherwise = "To restore without the sessions, name the file of one backup";
+        let otherwise = "To restore without the sessions, specify a single backup file";
         BootError::Restore(format!("{why}. {otherwise}"))
     };
-    let listed = parts::list(files, place);
-    let listed =
-        listed.map_err(|error| refuse(format!("{} cannot be read: {error}", place.display())))?;
-    let (needed, ring) = (
-        parts::after(listed.clone(), backup.position()),
-        secrets::given(found)?,
-    );
+    let needed = parts::after(log_files.to_vec(), backup);
     let (mut changes, mut furthest, mut unread) =
         (Changes::begin(state, backup.index, now), None, Vec::new());
     let joined = parts::join(&needed, backup.index, |part| {
-        match Part::read(files, part, ring.as_ref()).and_then(|it| changes.take_part(it)) {
+        match Part::read(files, part, secrets.as_deref()).and_then(|it| changes.take_part(it)) {
             Ok(header) => {
                 furthest = furthest.max(Some((header.index, header.at)));
                 Some(header.index)
@@ -134,36 +129,26 @@ pub fn end_by_parts(
         .iter()
         .find(|(part, _)| furthest.is_none() || may_have_more(part))
     {
-        let without = "If you move it and all later parts away, the logouts in them are undone";
+        let without = "If you remove it and all later files, their logouts are undone";
         return Err(refuse(format!(
-            "{why}. No other part has its logouts. {without}"
+            "{why}. No other file contains its logouts. {without}"
         )));
     }
     joined.map_err(|Gap(after, to)| {
         refuse(format!(
-            "the parts in {} have a gap: none has the logouts after entry {after}, up to entry {to}. Take a later backup, or add another copy of the parts",
-            place.display()
+            "the revocation log in {} has a gap between entries {after} and {to}. Use a later backup, or add the missing files from another copy",
+            path.display()
         ))
     })?;
     let Some((_, until)) = furthest else {
         return Ok(None);
     };
-    let harmless = |(_, why)| format!("{why}. The backup or other parts have its logouts");
+    let harmless = |(_, why)| format!("{why}. The backup or other files contain its logouts");
     let mut warnings: Vec<_> = unread.into_iter().map(harmless).collect();
-    if backup.at.ms_since(until) > PART_AGE_MAX_MS {
+    if made_at.ms_since(until) > PART_AGE_MAX_MS {
         warnings.push(format!(
             "the logouts there end at {until}, before the backup was made, so no logout after the backup is known. \
              Was backup.revocations off? To end all sessions, name the file of the backup alone"
-        ));
-    }
-    let clusters = listed.chunk_by(|a, b| a.cluster == b.cluster);
-    for other in clusters.filter(|it| it[0].cluster != backup.cluster) {
-        let ring = ring.as_ref();
-        warnings.extend(end_by_other_cluster(
-            changes.state,
-            (files, other),
-            ring,
-            now,
         ));
     }
     Ok(Some(changes.finish(until, warnings)))
@@ -279,7 +264,6 @@ impl<'a> Changes<'a> {
         Exported {
             has_all_policies: !self.limits.is_incomplete,
             until,
-            kept,
             kept_visitors: self.state.count_visitors_at(now),
             ended: self.active_before.saturating_sub(kept),
             api_keys_revoked: self.api_keys_revoked,
@@ -341,26 +325,11 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_backup::{ExportFile, Protection};
+    use curfew_backup::ExportFile;
     use curfew_model::as_text::AsText;
-    use curfew_model::domain::{ClusterId, Position};
+    use curfew_model::domain::ClusterId;
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
-
-    fn backup(index: u64) -> BackupHeader {
-        let (at, release) = (Timestamp(1_767_261_600_000), "0.1.0".to_owned());
-        BackupHeader {
-            after: None,
-            made_with: None,
-            cluster: CLUSTER,
-            index,
-            at,
-            release,
-            content_bytes: 0,
-            protection: Protection::ClusterSecret([0; 8]),
-            salt: [0; 32],
-        }
-    }
 
     /// Uses an export from index 10 to 20 with a backup of an empty state.
     fn outcome(cluster: ClusterId, backup_index: u64) -> Result<Exported, String> {
@@ -389,7 +358,10 @@ mod tests {
             .unwrap();
         end_exported(
             &mut State::default(),
-            &backup(backup_index),
+            Position {
+                cluster: CLUSTER,
+                index: backup_index,
+            },
             &path,
             Timestamp(0),
         )

@@ -2,10 +2,10 @@
 //! automatically.
 
 pub(crate) mod ended;
-pub(crate) mod newest;
 mod other_clusters;
 mod part;
 pub(crate) mod recover_clock;
 pub(crate) mod recover_quorum;
 pub(crate) mod reset_root;
 pub(crate) mod restore;
+pub(crate) mod restore_point;

@@ -1,4 +1,4 @@
-//! Revocations that other clusters have stored in the same backup destination.
+//! Applies the revocation log that another cluster wrote with version 0.2.0.
 //!
 //! After a restore or a recovery, two clusters may have had the same sessions and API keys. A
 //! revocation in either cluster must be honored.

@@ -22,8 +22,10 @@ impl Part {
         file: &RevocationLogFile,
         ring: Option<&SecretRing>,
     ) -> Result<Self, BackupError> {
-        let (mut content, mut lines) =
-            (Content::decrypt(files.read(&file.path)?, ring)?, Vec::new());
+        let (mut content, mut lines) = (
+            Content::decrypt(files.reader(&file.path)?, ring)?,
+            Vec::new(),
+        );
         let header = content.header().clone();
         // Only the header is authentic, so a renamed part must not fill a gap.
         if (header.cluster, header.after) != (file.cluster, Some(file.after)) {

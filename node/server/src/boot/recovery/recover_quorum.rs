@@ -47,7 +47,7 @@ pub struct DroppedEntries {
 pub struct Remains {
     plan: RecoveryPlan,
     survivor: Survivor,
-    /// The clusters that `--before` ends: that of the node, and those that it has replaced.
+    /// See [`Origin::replaces`].
     replaces: Vec<ClusterId>,
     /// The id of the node.
     pub node_id: NodeId,
@@ -138,8 +138,7 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
             "belongs to a cluster with a single node, which does not need quorum recovery: start the node",
         ));
     }
-    let mut replaces = opened.history.read().replaces;
-    replaces.extend(plan.before.and(opened.identity.cluster_id()));
+    let replaces = opened.history.read().replaces;
     Ok(Remains {
         plan,
         replaces,
@@ -195,6 +194,7 @@ pub fn recover_quorum(
             None => format!("node {node}, entry {} of term {}", last.index, last.term),
         },
         made_at: state.last_at().to_string(),
+        is_drill: state.is_drill(),
         replaces: remains.replaces,
     };
     let found = config.secrets()?;

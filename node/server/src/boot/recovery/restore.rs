@@ -1,10 +1,11 @@
 //! `curfew restore`: creates the data directory of a new cluster from a backup. The directory is
 //! written only when the whole backup has been decrypted and checked.
 
+use super::restore_point::RestorePoint;
 use crate::boot::settings::{check_cluster_settings, store_settings};
 use crate::boot::{BootError, secrets};
 use crate::config::{Config, NodeSecrets, Secret, keep_secret_again};
-use curfew_backup::{Backup, BackupHeader, BackupKey};
+use curfew_backup::{Backup, BackupKey};
 use curfew_consensus::raft::{self, Advertised};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{SigningKeys, first_keyring};
@@ -61,8 +62,7 @@ pub enum RestoredCa {
 pub enum KeptState {
     /// Nothing: every session ends.
     Nothing,
-    /// The sessions that an export of the revocations has not ended. The export reaches until this
-    /// time.
+    /// The sessions that had not ended by this time.
     Sessions(Timestamp),
     /// All sessions and the signing keys, also those that were revoked or withdrawn since.
     Everything,
@@ -80,8 +80,7 @@ pub fn can_restore(config: &Config) -> Result<(), BootError> {
     Ok(check_vacant(&config.node.data_dir)?)
 }
 
-/// Creates the data directory of a new cluster with this node as its only member. `state` is the
-/// content of the backup.
+/// Creates the data directory of a new cluster with this node as its only member.
 ///
 /// The backup does not say which sessions were revoked after it was made. So only the caller can
 /// know what may be kept. `prepare` puts files into the directory, so that no store lacks them.
@@ -91,18 +90,19 @@ pub fn can_restore(config: &Config) -> Result<(), BootError> {
 pub fn restore(
     config: &Config,
     found: NodeSecrets,
-    header: &BackupHeader,
-    state: State,
+    point: RestorePoint,
     kept: KeptState,
+    is_drill: bool,
     prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<Restored, BootError> {
     let origin = Origin {
         replaces: Vec::new(),
+        is_drill,
         command: "curfew restore",
-        from: format!("the backup {}", header.position()),
-        made_at: header.at.to_string(),
+        from: format!("the backup {}", point.position),
+        made_at: point.at.to_string(),
     };
-    begin_cluster(config, found, state, origin, kept, prepare)
+    begin_cluster(config, found, point.state, origin, kept, prepare)
 }
 
 /// Creates the data directory of a new cluster that begins with an earlier state, with this node as
@@ -163,6 +163,7 @@ pub(crate) fn begin_cluster(
             now,
             sessions: old_sessions,
             record,
+            is_drill: origin.is_drill,
         })
         .map_err(unusable)?;
     let ca = keep_ca(&ring, &mut state);
@@ -292,7 +293,7 @@ pub fn read_backup(
         |error: &dyn std::fmt::Display| BootError::Restore(format!("{} {error}", path.display()));
     if backup.header().after.is_some() {
         return Err(refuse(
-            &"is a part with logouts, not a backup: name the place with the backups",
+            &"is not a full backup: specify the directory or bucket that contains the backups",
         ));
     }
     let key = BackupKey::derive(backup.header(), secrets::given(found)?.as_ref(), passphrase)
@@ -334,7 +335,10 @@ pub(crate) struct Origin {
     pub(crate) from: String,
     /// The cluster time of that state.
     pub(crate) made_at: String,
-    /// The clusters whose nodes stop serving when they meet the new one.
+    /// Whether the new cluster is a restore drill.
+    #[serde(skip)]
+    pub(crate) is_drill: bool,
+    /// The replaced clusters that version 0.2.0 recorded on this disk instead of in the state.
     #[serde(skip)]
     pub(crate) replaces: Vec<ClusterId>,
 }
@@ -385,7 +389,7 @@ pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
         } else if drops_entries {
             "audit: the cluster was restored with its sessions, without an entry that could not be applied and all later ones"
         } else if exported_until.is_some() {
-            "audit: the cluster was restored with its sessions, except those that an export of the revocations has ended"
+            "audit: the cluster was restored with its sessions, except those that had ended before exported_until"
         } else {
             "audit: the cluster was restored; every session from before has ended"
         };

@@ -15,7 +15,7 @@ use crate::raft::peers::wire::{
     Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
     ProductionReadiness,
 };
-use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::codec::{LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
 use futures::future::{join, join_all};
@@ -270,11 +270,15 @@ impl StatusReporter {
             (seconds > 0 && protocol >= SEQUENCE_IDS_LEVEL).then_some(seconds);
         health.refused.retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
         health.handshakes.take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
-        let provision = self
+        let mut provision = self
             .provision
             .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        health.provision = (protocol >= SEQUENCE_IDS_LEVEL).then(|| provision.clone());
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        provision
+            .foreign_backups
+            .retain(|_| protocol >= LINEAGE_LEVEL);
+        health.provision = (protocol >= SEQUENCE_IDS_LEVEL).then_some(provision);
         Some(health)
     }
 

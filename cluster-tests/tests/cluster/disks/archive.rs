@@ -1,0 +1,199 @@
+//! Three nodes archive their changes to a shared directory.
+
+use cluster_tests::client::ReadLevel;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::{holds_for, wait_for, wait_until};
+use cluster_tests::load;
+use cluster_tests::rng::Rng;
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// Starts three nodes, and returns them with their backup destination.
+fn archiving_cluster(name: &str) -> (TestCluster, String) {
+    let cluster = TestCluster::planned(ClusterPlan::new(name, 3).redis(&[]));
+    let destination = cluster
+        .config_file(1)
+        .with_file_name("backups")
+        .display()
+        .to_string();
+    fs::create_dir(&destination).expect("a directory");
+    (1..=3).for_each(|id| cluster.sets(id, "CURFEW__BACKUP__DIRECTORY", &destination));
+    cluster.start_all();
+    cluster.all_fresh();
+    wait_for("each node has made a backup", || {
+        (1..=3)
+            .all(|id| cluster.log(id).contains("a backup was made"))
+            .then_some(())
+    });
+    (cluster, destination)
+}
+
+/// The index that the newest segment reaches, and the node that wrote it.
+fn newest_segment(destination: &str) -> Option<(u64, u64)> {
+    let archive = fs::read_dir(Path::new(destination).join("changes"))
+        .ok()?
+        .next()?
+        .ok()?;
+    let segments = fs::read_dir(archive.path())
+        .ok()?
+        .flatten()
+        .filter_map(|file| {
+            let name = file.file_name().into_string().ok()?;
+            let (index, node) = name
+                .strip_suffix(".segment")?
+                .split_once('-')?
+                .1
+                .split_once('-')?;
+            index.parse().ok().zip(node.parse().ok())
+        });
+    segments.max()
+}
+
+/// Waits until the archive reaches an index at which the node was observed, and compares digests.
+fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
+    let mut observed = Vec::new();
+    wait_until("the archive has caught up", || {
+        observed.push(cluster.status(node).ok_or("no status")?.node.digest);
+        let output = cluster
+            .command(&["backup", "check", destination, "--json"])
+            .output()
+            .expect("the command runs");
+        let facts: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let position = facts["archive_position"].as_str().unwrap_or_default();
+        let same_index = observed
+            .iter()
+            .find(|digest| position.ends_with(&format!(".{}", digest.index)));
+        assert_eq!(
+            facts["archive_digest"],
+            same_index.ok_or(format!("{output:?}"))?.sha256
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn loss_of_one_writer_leaves_no_gap() {
+    let (cluster, destination) = archiving_cluster("archive_takeover");
+    let others = |id: u64| (1..=3).filter(|other| *other != id).collect::<Vec<_>>();
+    let next_writer = |nodes: &[u64]| {
+        let before = newest_segment(&destination);
+        wait_for("a new segment", || {
+            newest_segment(&destination)
+                .filter(|newest| Some(*newest) > before && nodes.contains(&newest.1))
+        })
+        .1
+    };
+    let mut partitioned = 0;
+    load::with_clients(
+        &cluster,
+        &Rng::of_this_run("archive_takeover"),
+        2,
+        &[1, 2, 3],
+        || {
+            let killed = next_writer(&[1, 2, 3]);
+            cluster.kill(killed);
+            partitioned = next_writer(&others(killed));
+            cluster.start(killed);
+            cluster.all_fresh();
+            cluster.cut_off(partitioned);
+            next_writer(&others(partitioned));
+        },
+    );
+    let leader = cluster.fresh(&others(partitioned));
+    assert_archive_matches(&cluster, &destination, leader);
+
+    others(partitioned)
+        .into_iter()
+        .for_each(|id| cluster.kill(id));
+    let lags = || cluster.metric(partitioned, "curfew_backup_lag_seconds") > 10.0;
+    wait_for("the partitioned node lags", || lags().then_some(()));
+    holds_for("it claims no later time", Duration::from_secs(5), lags);
+}
+
+#[test]
+fn old_majority_stops_when_it_meets_its_successor_but_not_a_drill() {
+    let (cluster, destination) = archiving_cluster("old_majority");
+    let client = cluster.client("test");
+    let session = client.start_with_retry(1, "ada");
+    assert_archive_matches(&cluster, &destination, 1);
+    let restore_node_3 = |flag| {
+        cluster.kill(3);
+        cluster.wipe(3);
+        cluster.run_command(&[
+            "restore",
+            &destination,
+            flag,
+            "--data-dir",
+            &cluster.data_dir(3).to_string_lossy(),
+            "--config",
+            &cluster.config_file(3).to_string_lossy(),
+        ]);
+        cluster.start(3);
+        cluster.fresh(&[3]);
+        assert!(
+            client
+                .authenticate(3, &session, ReadLevel::Strict)
+                .is_active()
+        );
+    };
+    let wait_until_seen = |node, old: &str| {
+        let metric = format!("curfew_other_cluster_seen{{old=\"{old}\"}} 1");
+        wait_for(&metric, || {
+            client
+                .ask_admin(node, "GET", "/metrics", None)
+                .ok()?
+                .text
+                .contains(&metric)
+                .then_some(())
+        });
+    };
+
+    restore_node_3("--drill");
+    (1..=2).for_each(|old| wait_until_seen(old, "unknown"));
+    client.start_with_retry(cluster.fresh(&[1, 2]), "bob");
+
+    (1..=2).for_each(|old| cluster.kill(old));
+    restore_node_3("--yes");
+    client.revoke_with_retry(3, &session);
+    (1..=2).for_each(|old| cluster.start(old));
+    wait_until_seen(3, "other");
+    for old in 1..=2 {
+        wait_until_seen(old, "this");
+        assert!(cluster.log(old).contains("has replaced this cluster"));
+        assert!(
+            !client
+                .clone()
+                .without_retries()
+                .authenticate(old, &session, ReadLevel::Local)
+                .is_active()
+        );
+    }
+}
+
+#[test]
+fn end_of_an_upgrade_brings_a_backup() {
+    let cluster = TestCluster::planned(ClusterPlan::new("backup_after_upgrade", 3));
+    let place = cluster.config_file(1).with_file_name("backups");
+    fs::create_dir(&place).expect("a folder");
+    cluster.sets(1, "CURFEW__BACKUP__DIRECTORY", &place.to_string_lossy());
+    cluster.speaks(3, 22);
+    cluster.start_all();
+    cluster.all_fresh();
+    let wait_for_level = |level: u32| {
+        // The header of a backup is not encrypted.
+        let in_header = format!("level {level}\"");
+        wait_until(&format!("a backup has level {level}"), || {
+            let files = fs::read_dir(&place).expect("a folder").flatten();
+            let mut contents = files.filter_map(|it| fs::read(it.path()).ok());
+            let has_it = contents.any(|it| String::from_utf8_lossy(&it).contains(&in_header));
+            has_it.then_some(()).ok_or_else(|| cluster.log(1))
+        });
+    };
+    wait_for_level(22);
+    cluster.kill(3);
+    cluster.speaks_newest(3);
+    cluster.start(3);
+    wait_for_level(23);
+}

@@ -1,0 +1,344 @@
+//! Reads and writes the individual files of one cluster's archive.
+//!
+//! Every file uses the encrypted backup container. Its content begins with one line of JSON, the
+//! [`Manifest`]. The header and the manifest are authenticated, but the name is not, so readers
+//! check that all three agree.
+
+use crate::layout::{ARCHIVE_DIRECTORY, ArchiveFile};
+use crate::rows::{ChangedRow, RowEncoder, read_row};
+use curfew_backup::{BackupError, BackupHeader, BackupKey, Content, Protection};
+use curfew_crypto::secret::{SecretRing, hex};
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
+use curfew_platform::random;
+use curfew_state::Lineage;
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const HEAD: &str = "head";
+const MARKER: &str = "replaced";
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+/// Produces the bytes of a file.
+pub type WriteContent<'a> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'a;
+
+/// A directory tree or a bucket.
+pub trait Storage: Send + Sync {
+    /// The name and size of each file in a directory. A missing directory is empty.
+    fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>>;
+    /// Opens a file. A missing file is [`io::ErrorKind::NotFound`].
+    fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
+    /// Creates or replaces a file, atomically and durably.
+    fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()>;
+    /// Deletes a file if it exists.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+}
+
+/// Why the archive cannot be written or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// A file or directory cannot be read or written.
+    #[error("{} {}", .0.display(), .1)]
+    File(PathBuf, BackupError),
+    /// The rows do not form the state that was archived.
+    #[error("the state rebuilt from {} is invalid: {}", .0.display(), .1)]
+    InvalidState(PathBuf, String),
+    /// Obsolete files cannot be deleted.
+    #[error("old archive files cannot be deleted: {0}")]
+    Prune(io::Error),
+    /// The archive contains log entries that the running cluster lacks.
+    #[error(
+        "the archive is ahead of this cluster, so the cluster's disks were rolled back or copied. \
+         Restore from the archive to keep its newer revocations, or use a new backup destination"
+    )]
+    AheadOfCluster,
+    /// The readable files do not reach the end of the archive.
+    #[error("{0}")]
+    Incomplete(String),
+}
+
+/// The contents of `head`. Its header has the archived index, and a time before which every
+/// acknowledged write is archived.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Head {
+    /// The node that writes segments, or `None` if it has shut down.
+    pub writer: Option<NodeId>,
+    /// The number of active sessions.
+    pub sessions: u64,
+    /// The cluster and its ancestors.
+    pub lineage: Lineage,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum Manifest {
+    /// Rows follow. The field name identifies the algorithm of the state digest.
+    Rows {
+        sha256: String,
+    },
+    Head(Head),
+    Replaced {
+        by: ClusterId,
+    },
+}
+
+type Decrypted = BufReader<Content<Box<dyn Read + Send>>>;
+
+/// An opened base or segment.
+pub(crate) struct RowReader {
+    /// Every write that was acknowledged before this time is at or below the file's index.
+    pub(crate) until: Timestamp,
+    /// The digest of the state at the file's index, in hexadecimal.
+    pub(crate) digest: String,
+    pub(crate) protection: Protection,
+    path: PathBuf,
+    content: Decrypted,
+}
+
+impl Iterator for RowReader {
+    type Item = Result<ChangedRow, ArchiveError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let row = read_row(&mut self.content).transpose()?;
+        Some(row.map_err(|error| ArchiveError::File(self.path.clone(), content_error(error))))
+    }
+}
+
+fn content_error(error: io::Error) -> BackupError {
+    error.downcast().unwrap_or_else(BackupError::from)
+}
+
+/// The archive of one cluster.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) directory: PathBuf,
+    pub(crate) cluster: ClusterId,
+    pub(crate) secrets: Option<Arc<SecretRing>>,
+}
+
+impl Archive {
+    /// Without `secrets`, only names and headers can be read.
+    #[must_use]
+    pub fn new(
+        storage: Arc<dyn Storage>,
+        destination: &Path,
+        cluster: ClusterId,
+        secrets: Option<Arc<SecretRing>>,
+    ) -> Self {
+        let directory = destination
+            .join(ARCHIVE_DIRECTORY)
+            .join(cluster.to_string());
+        Self {
+            storage,
+            directory,
+            cluster,
+            secrets,
+        }
+    }
+
+    /// The bases and segments, ordered by the index that they reach.
+    pub fn files(&self) -> Result<Vec<ArchiveFile>, ArchiveError> {
+        let listed = self.list()?;
+        let parsed = listed
+            .iter()
+            .filter_map(|(name, _)| ArchiveFile::parse(name));
+        let mut files: Vec<_> = parsed.collect();
+        files.sort();
+        Ok(files)
+    }
+
+    /// The unauthenticated header of `head` or, if that is unreadable, of the latest readable file.
+    /// Returns `None` if the archive is empty.
+    pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
+        let read = |name: &str| {
+            let file = self.storage.read(&self.directory.join(name));
+            let header = file
+                .map_err(BackupError::Io)
+                .and_then(BackupHeader::read_from);
+            header.map_err(|error| self.error(name, error))
+        };
+        let head = read(HEAD);
+        if head.is_ok() {
+            return head.map(Some);
+        }
+        let files = self.files()?;
+        match files.iter().rev().find_map(|file| read(&file.name()).ok()) {
+            Some(header) => Ok(Some(header)),
+            None => optional(files.last().map_or(head, |file| read(&file.name()))),
+        }
+    }
+
+    /// Reads `head`, if it exists.
+    pub fn head(&self) -> Result<Option<(BackupHeader, Head)>, ArchiveError> {
+        match optional(self.open(HEAD))? {
+            None => Ok(None),
+            Some((header, Manifest::Head(head), _)) => Ok(Some((header, head))),
+            Some(_) => Err(self.error(HEAD, BackupError::Misplaced)),
+        }
+    }
+
+    /// The successor of this cluster, if the archive contains an authentic fence marker.
+    pub fn replaced_by(&self) -> Result<Option<ClusterId>, ArchiveError> {
+        match optional(self.open(MARKER))? {
+            None => Ok(None),
+            Some((_, Manifest::Replaced { by }, _)) => Ok(Some(by)),
+            Some(_) => Err(self.error(MARKER, BackupError::Misplaced)),
+        }
+    }
+
+    /// The location of the fence marker.
+    #[must_use]
+    pub fn marker_path(&self) -> PathBuf {
+        self.directory.join(MARKER)
+    }
+
+    /// Writes the fence marker. `latest` is the header of the cluster's latest file. The marker uses
+    /// the same secret, so that the cluster's nodes can decrypt it.
+    pub fn mark_replaced(&self, by: ClusterId, latest: &BackupHeader) -> Result<(), ArchiveError> {
+        let mut header = self.new_header(None, latest.index, latest.at);
+        if let Protection::ClusterSecret(_) = latest.protection {
+            header.protection = latest.protection;
+        }
+        self.write(MARKER, &header, &Manifest::Replaced { by }, io::empty())
+    }
+
+    /// Deletes the archive, except for the fence marker. `head` goes last, so that a restore
+    /// notices an interrupted deletion.
+    pub fn delete(&self) -> Result<(), ArchiveError> {
+        let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
+        names.retain(|name| ArchiveFile::parse_with_unfinished(name).is_some());
+        names.push(HEAD.to_owned());
+        names.iter().try_for_each(|name| self.remove(name))
+    }
+
+    pub(crate) fn list(&self) -> Result<Vec<(String, u64)>, ArchiveError> {
+        let listed = self.storage.list(&self.directory);
+        listed.map_err(|error| self.error("", BackupError::Io(error)))
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> Result<(), ArchiveError> {
+        let removed = self.storage.remove(&self.directory.join(name));
+        removed.map_err(ArchiveError::Prune)
+    }
+
+    /// The secret that new files are encrypted with. Writing fails if there is none.
+    pub(crate) fn protection(&self) -> Protection {
+        Protection::ClusterSecret(self.secrets.as_ref().map_or([0; 8], |ring| ring.first_id()))
+    }
+
+    pub(crate) fn write_head(
+        &self,
+        index: LogIndex,
+        until: Timestamp,
+        head: Head,
+    ) -> Result<(), ArchiveError> {
+        let header = self.new_header(None, index, until);
+        self.write(HEAD, &header, &Manifest::Head(head), io::empty())
+    }
+
+    pub(crate) fn write_rows(
+        &self,
+        file: ArchiveFile,
+        until: Timestamp,
+        digest: &[u8; 32],
+        rows: impl Iterator<Item = (Vec<u8>, Option<impl AsRef<[u8]>>)>,
+    ) -> Result<(), ArchiveError> {
+        let header = self.new_header(file.after, file.index, until);
+        let manifest = Manifest::Rows {
+            sha256: hex(digest),
+        };
+        self.write(&file.name(), &header, &manifest, RowEncoder::new(rows))
+    }
+
+    pub(crate) fn read_rows(&self, file: ArchiveFile) -> Result<RowReader, ArchiveError> {
+        let name = file.name();
+        let (header, manifest, content) = self.open(&name)?;
+        let matches_name = (header.after, header.index) == (file.after.or(Some(0)), file.index);
+        match manifest {
+            Manifest::Rows { sha256 } if matches_name => Ok(RowReader {
+                until: header.at,
+                digest: sha256,
+                protection: header.protection,
+                path: self.directory.join(name),
+                content,
+            }),
+            _ => Err(self.error(&name, BackupError::Misplaced)),
+        }
+    }
+
+    fn open(&self, name: &str) -> Result<(BackupHeader, Manifest, Decrypted), ArchiveError> {
+        let open = || {
+            let file = self.storage.read(&self.directory.join(name))?;
+            let content = Content::decrypt(file, self.secrets.as_deref())?;
+            let header = content.header().clone();
+            let (mut content, mut line) = (BufReader::new(content), Vec::new());
+            let read = content
+                .by_ref()
+                .take(MANIFEST_BYTES_MAX)
+                .read_until(b'\n', &mut line);
+            read.map_err(content_error)?;
+            match serde_json::from_slice(&line) {
+                Ok(manifest) if header.cluster == self.cluster => Ok((header, manifest, content)),
+                _ => Err(BackupError::Misplaced),
+            }
+        };
+        open().map_err(|error| self.error(name, error))
+    }
+
+    fn write(
+        &self,
+        name: &str,
+        header: &BackupHeader,
+        manifest: &Manifest,
+        mut rows: impl Read,
+    ) -> Result<(), ArchiveError> {
+        let key = BackupKey::derive(header, self.secrets.as_deref(), None)
+            .map_err(|error| self.error(name, error))?;
+        let written = self.storage.write(&self.directory.join(name), &mut |to| {
+            let line = serde_json::to_string(manifest)? + "\n";
+            curfew_backup::write(line.as_bytes().chain(&mut rows), header, &key, to)
+        });
+        // Report the directory, so that repeated failures have the same message.
+        written.map_err(|error| self.error("", BackupError::Write(error)))
+    }
+
+    fn new_header(&self, after: Option<LogIndex>, index: LogIndex, at: Timestamp) -> BackupHeader {
+        BackupHeader {
+            cluster: self.cluster,
+            index,
+            // Only full backups omit `after`.
+            after: after.or(Some(0)),
+            at,
+            made_with: None,
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            content_bytes: 0,
+            protection: self.protection(),
+            salt: random::bytes(),
+        }
+    }
+
+    fn error(&self, name: &str, error: BackupError) -> ArchiveError {
+        ArchiveError::File(self.directory.join(name), error)
+    }
+}
+
+impl ArchiveError {
+    /// Whether the storage failed, as opposed to returning a file that cannot be used.
+    #[must_use]
+    pub fn is_io(&self) -> bool {
+        matches!(self, Self::File(_, BackupError::Io(_)))
+    }
+}
+
+fn optional<T>(read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match read {
+        Err(ArchiveError::File(_, BackupError::Io(error)))
+            if error.kind() == io::ErrorKind::NotFound =>
+        {
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}

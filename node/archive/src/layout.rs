@@ -1,0 +1,96 @@
+//! The names of bases and segments, and how they form a chain.
+
+use curfew_model::domain::{LogIndex, NodeId};
+
+/// The directory in a backup destination that contains one archive per cluster.
+pub const ARCHIVE_DIRECTORY: &str = "changes";
+
+/// A base or a segment, as described by its name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ArchiveFile {
+    /// The last log index that the file includes.
+    pub index: LogIndex,
+    /// The index after which a segment begins. `None` for a base.
+    pub after: Option<LogIndex>,
+    /// The node that wrote the file.
+    pub node: NodeId,
+}
+
+impl ArchiveFile {
+    pub(crate) fn is_base(&self) -> bool {
+        self.after.is_none()
+    }
+
+    /// The file name.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let Self { index, after, node } = self;
+        match after {
+            None => format!("{index:020}-{node}.base"),
+            Some(after) => format!("{after:020}-{index:020}-{node}.segment"),
+        }
+    }
+
+    /// Accepts only the names that [`Self::name`] produces.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let mut numbers = name.split_once('.')?.0.rsplit('-');
+        let mut next = || numbers.next()?.parse().ok();
+        let (node, index, after) = (next()?, next()?, next());
+        Some(Self { index, after, node }).filter(|file| file.name() == name)
+    }
+
+    /// Also accepts `NAME.NODE.part`, which a node leaves behind if it is killed while writing.
+    pub(crate) fn parse_with_unfinished(name: &str) -> Option<Self> {
+        match name.strip_suffix(".part") {
+            Some(rest) => Self::parse(rest.rsplit_once('.')?.0),
+            None => Self::parse(name),
+        }
+    }
+}
+
+/// Returns the segments that lead from the state at `from` as far as possible, in order, and the
+/// index that they reach.
+pub(crate) fn chain(files: &[ArchiveFile], from: LogIndex) -> (Vec<ArchiveFile>, LogIndex) {
+    let mut segments = files.to_vec();
+    segments.sort_by_key(|file| (file.after, std::cmp::Reverse(file.index)));
+    let mut reached = from;
+    segments.retain(|file| {
+        let extends = file.after.is_some_and(|after| after <= reached) && file.index > reached;
+        if extends {
+            reached = file.index;
+        }
+        extends
+    });
+    (segments, reached)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn names_round_trip(index: u64, after: Option<u64>, node: u64, extra in "[0-9a-z.+-]{1,6}") {
+            let file = ArchiveFile { index, after, node };
+            let unfinished = format!("{}.{node}.part", file.name());
+            prop_assert_eq!(ArchiveFile::parse(&file.name()), Some(file));
+            prop_assert_eq!(ArchiveFile::parse_with_unfinished(&unfinished), Some(file));
+            for other in [unfinished, file.name() + &extra, extra + &file.name()] {
+                prop_assert_eq!(ArchiveFile::parse(&other), None);
+            }
+        }
+
+        #[test]
+        fn chain_stops_at_the_first_missing_index(
+            ranges in prop::collection::vec((0..30_u64, 1..8_u64), 0..20),
+            from in 0..20_u64,
+        ) {
+            let segment = |&(after, length)| ArchiveFile { index: after + length, after: Some(after), node: 1 };
+            let files: Vec<_> = ranges.iter().map(segment).collect();
+            let is_covered = |index| files.iter().any(|file| file.after < Some(index) && index <= file.index);
+            let missing = (from + 1..100).find(|index| !is_covered(*index));
+            prop_assert_eq!(Some(chain(&files, from).1 + 1), missing);
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Rebuilds a cluster's latest state from its archive.
+
+use crate::archive::{Archive, ArchiveError};
+use crate::layout::{ArchiveFile, chain};
+use crate::rows::ChangedRow;
+use curfew_backup::{BackupError, Content};
+use curfew_crypto::secret::hex;
+use curfew_model::domain::{LogIndex, Timestamp};
+use curfew_state::{LoadError, Loader, State};
+use curfew_store::{StoreError, read_snapshot};
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
+
+/// How many segments are downloaded at once, to hide a bucket's latency.
+const CONCURRENT_READS: usize = 16;
+/// How many unusable files an error lists.
+const PROBLEMS_SHOWN_MAX: usize = 3;
+
+/// What to do if the readable files don't reach the end of the archive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Gaps {
+    /// Return an error.
+    Refuse,
+    /// Return the state before the gap, with a warning.
+    Accept,
+}
+
+/// A state that was rebuilt from an archive.
+pub struct ArchivedState {
+    /// The state.
+    pub state: State,
+    /// The state contains every write that was acknowledged before this time.
+    pub until: Timestamp,
+    /// The files that could not be used.
+    pub warnings: Vec<String>,
+}
+
+/// A complete state that segments can be applied to. At the same index, a base is preferred.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Start<'a> {
+    Backup(&'a Path),
+    Base(ArchiveFile),
+}
+
+/// The combined effect of a chain of segments.
+#[derive(Default)]
+struct Overlay {
+    rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The time and digest of the last segment.
+    last: Option<(Timestamp, String)>,
+}
+
+type Rows = Box<dyn Iterator<Item = Result<ChangedRow, ArchiveError>>>;
+
+impl Archive {
+    /// Applies the segments to the newest intact base, and verifies the digest of the result.
+    /// `backups` lists the cluster's full backups with their indexes, which can also serve as bases.
+    ///
+    /// # Errors
+    /// A file is missing or unusable, and no other file contains its changes.
+    pub fn load(
+        &self,
+        backups: &[(LogIndex, PathBuf)],
+        gaps: Gaps,
+    ) -> Result<ArchivedState, ArchiveError> {
+        let mut warnings = Vec::new();
+        // Read `head` first, because a running cluster may be adding files.
+        let head = match self.head() {
+            Err(error) if error.is_io() && gaps == Gaps::Refuse => return Err(error),
+            Err(error) => Err(error.to_string()),
+            Ok(head) => head.ok_or_else(|| "the archive has no head file".to_owned()),
+        };
+        let head = head.inspect_err(|why| warnings.push(why.clone())).ok();
+        let head = head.map(|(header, _)| (header.index, header.at));
+        let mut files = self.files()?;
+        let end = files
+            .last()
+            .map(|file| file.index)
+            .max(head.map(|(index, _)| index));
+        let bases = files.iter().filter(|file| file.is_base());
+        let mut starts: Vec<_> = bases.map(|base| (base.index, Start::Base(*base))).collect();
+        starts.extend(
+            backups
+                .iter()
+                .map(|(index, path)| (*index, Start::Backup(path))),
+        );
+        starts.sort();
+
+        let mut problem = "has no usable base".to_owned();
+        while let Some(&(from, start)) = starts.last() {
+            let (segments, reached) = chain(&files, from);
+            let gap = end.filter(|end| reached < *end).map(|end| {
+                format!("has a gap: it ends at log index {end}, but can be restored only up to {reached}")
+            });
+            if let (Some(gap), Gaps::Refuse) = (&gap, gaps) {
+                problem.clone_from(gap);
+                break;
+            }
+            let loaded = match self.read_segments(&segments) {
+                Ok(overlay) => self.merge(start, overlay, reached).inspect_err(|_| {
+                    starts.pop();
+                }),
+                Err((segment, error)) => {
+                    files.retain(|file| *file != segment);
+                    Err(error)
+                }
+            };
+            match loaded {
+                Ok((state, until)) => {
+                    // An older `head` may predate a clock recovery, so its time doesn't count.
+                    let head = head.filter(|(index, _)| *index == reached);
+                    let until = head.map_or(until, |(_, at)| at.max(until));
+                    warnings.extend(gap.map(|gap| format!("the archive {gap}")));
+                    return Ok(ArchivedState {
+                        state,
+                        until,
+                        warnings,
+                    });
+                }
+                Err(error) => warnings.push(error.to_string()),
+            }
+        }
+        let mut lines = vec![format!(
+            "the archive in {} {problem}",
+            self.directory.display()
+        )];
+        let hidden = warnings.len().saturating_sub(PROBLEMS_SHOWN_MAX);
+        lines.extend(warnings.into_iter().take(PROBLEMS_SHOWN_MAX));
+        lines.extend((hidden > 0).then(|| format!("other unusable files: {hidden}")));
+        Err(ArchiveError::Incomplete(lines.join("\n  ")))
+    }
+
+    fn read_segments(
+        &self,
+        segments: &[ArchiveFile],
+    ) -> Result<Overlay, (ArchiveFile, ArchiveError)> {
+        let read = |segment: ArchiveFile| {
+            let mut reader = self.read_rows(segment)?;
+            let rows: Vec<_> = reader.by_ref().collect::<Result<_, ArchiveError>>()?;
+            Ok((rows, (reader.until, reader.digest)))
+        };
+        let mut overlay = Overlay::default();
+        for batch in segments.chunks(CONCURRENT_READS) {
+            std::thread::scope(|scope| {
+                let threads: Vec<_> = batch
+                    .iter()
+                    .map(|segment| scope.spawn(|| read(*segment)))
+                    .collect();
+                for (segment, thread) in batch.iter().zip(threads) {
+                    let result = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+                    let (rows, last) = result.map_err(|error: ArchiveError| (*segment, error))?;
+                    overlay.rows.extend(rows);
+                    overlay.last = Some(last);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(overlay)
+    }
+
+    /// Loads the rows in key order, with those of the overlay taking precedence.
+    fn merge(
+        &self,
+        start: Start<'_>,
+        overlay: Overlay,
+        index: LogIndex,
+    ) -> Result<(State, Timestamp), ArchiveError> {
+        let (path, first, rows): (_, _, Rows) = match start {
+            Start::Backup(path) => (path.to_owned(), None, self.read_backup(path)?),
+            Start::Base(base) => {
+                let reader = self.read_rows(base)?;
+                let first = Some((reader.until, reader.digest.clone()));
+                (self.directory.join(base.name()), first, Box::new(reader))
+            }
+        };
+        let invalid =
+            |error: LoadError| ArchiveError::InvalidState(path.clone(), error.to_string());
+        let mut loader = Loader::new();
+        let mut add = |(key, value): ChangedRow| {
+            value.map_or(Ok(()), |value| loader.row(&key, &value).map_err(invalid))
+        };
+        let mut changes = overlay.rows.into_iter().peekable();
+        for row in rows {
+            let row = row?;
+            while let Some(change) = changes.next_if(|(key, _)| *key < row.0) {
+                add(change)?;
+            }
+            let replacement = changes.next_if(|(key, _)| *key == row.0);
+            add(replacement.unwrap_or(row))?;
+        }
+        changes.try_for_each(add)?;
+        let state = loader.finish(index).map_err(invalid)?;
+
+        // Entries are stamped in log order, so every later write was acknowledged after this time.
+        let mut until = state.last_at();
+        if let Some((claimed, digest)) = overlay.last.or(first) {
+            if digest != hex(&state.digest()) {
+                let why = "its digest differs from the digest in the archive".to_owned();
+                return Err(ArchiveError::InvalidState(path, why));
+            }
+            until = until.max(claimed);
+        }
+        Ok((state, until))
+    }
+
+    fn read_backup(&self, path: &Path) -> Result<Rows, ArchiveError> {
+        let file = self.storage.read(path).map_err(BackupError::Io);
+        let content = file
+            .and_then(|file| Content::decrypt(file, self.secrets.as_deref()))
+            .map_err(|error| ArchiveError::File(path.to_owned(), error))?;
+        let file = path.to_owned();
+        let invalid =
+            move |error: StoreError| ArchiveError::InvalidState(file.clone(), error.to_string());
+        let (_, rows) = read_snapshot(content, path).map_err(&invalid)?;
+        Ok(Box::new(rows.map(move |row| {
+            row.map(|(key, value)| (key, Some(value))).map_err(&invalid)
+        })))
+    }
+}

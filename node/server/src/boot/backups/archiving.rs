@@ -1,0 +1,150 @@
+//! Runs the archiver on a timer, and reports its status.
+
+use super::blocking::{run_blocking, shorten};
+use super::files::BackupFiles;
+use curfew_archive::{ArchiveError, Archiver};
+use curfew_consensus::raft::{Cluster, PartsStatus};
+use curfew_platform::clock::{BootTime, wait};
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "curfew_node::boot::backups";
+
+/// The time between segments.
+const ROUND_MS: u64 = 2_000;
+/// After a failed base, the node pauses for a multiple of the time that the attempt took. This
+/// keeps retries against a full destination from competing with requests.
+const BASE_PAUSE_FACTOR: u64 = 4;
+const BASE_PAUSE_MAX_MS: u64 = 60_000;
+/// How long the final segment can delay a shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+enum Task {
+    Segments,
+    Bases,
+}
+
+pub(super) struct Archiving {
+    cluster: Cluster,
+    archiver: Arc<Archiver>,
+    files: BackupFiles,
+    started: BootTime,
+    /// The latest failure of each [`Task`].
+    failures: Mutex<[Option<String>; 2]>,
+    round_finished: Notify,
+    /// Notified when the archive first works, and whenever it works again after a failure.
+    pub(super) became_available: Notify,
+}
+
+impl Archiving {
+    pub(super) fn new(cluster: Cluster, archiver: Archiver, files: BackupFiles) -> Self {
+        let status = PartsStatus {
+            until: cluster.now(),
+            ..PartsStatus::default()
+        };
+        cluster.with_readiness(|readiness| readiness.parts = Some(status));
+        Self {
+            started: cluster.clock().boot(),
+            cluster,
+            archiver: Arc::new(archiver),
+            files,
+            failures: Mutex::default(),
+            round_finished: Notify::new(),
+            became_available: Notify::new(),
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(&self) {
+        tokio::join!(self.write_segments(), self.write_bases());
+    }
+
+    /// Archives the last changes before the process exits.
+    pub(super) async fn flush(&self) {
+        let flushed = wait::timeout(FLUSH_TIMEOUT, self.call(|archiver, _| archiver.flush())).await;
+        if let Err(reason) =
+            flushed.unwrap_or_else(|_| Err("the backup destination timed out".to_owned()))
+        {
+            tracing::warn!(target: LOG_TARGET, reason, "this node could not archive its last changes before shutting down");
+        }
+    }
+
+    async fn write_segments(&self) {
+        let (mut was_available, mut was_writer) = (false, false);
+        loop {
+            let next_ms = self.now_ms() + ROUND_MS;
+            let result = self.round().await;
+            let status = self.archiver.status();
+            let is_available = result.is_ok() && status.until.is_some();
+            self.report(Task::Segments, result);
+            if is_available && !was_available {
+                self.became_available.notify_one();
+            }
+            if status.is_writer && !was_writer {
+                tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
+            }
+            (was_available, was_writer) = (is_available, status.is_writer);
+            self.round_finished.notify_one();
+            wait::sleep(Duration::from_millis(next_ms.saturating_sub(self.now_ms()))).await;
+        }
+    }
+
+    async fn round(&self) -> Result<(), String> {
+        self.call(Archiver::read_head).await?;
+        let before = self.cluster.now();
+        let barrier_at = self.cluster.barrier().await.ok().map(|_| before);
+        self.call(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
+            .await
+    }
+
+    async fn write_bases(&self) {
+        loop {
+            self.round_finished.notified().await;
+            let started_ms = self.now_ms();
+            let result = self.call(Archiver::maintain).await;
+            self.report(Task::Bases, result.clone());
+            if result.is_err() {
+                let pause_ms = BASE_PAUSE_FACTOR * (self.now_ms() - started_ms);
+                wait::sleep(Duration::from_millis(pause_ms.min(BASE_PAUSE_MAX_MS))).await;
+            }
+        }
+    }
+
+    /// Does nothing if the node is fenced or its data contradicts the cluster.
+    async fn call(
+        &self,
+        step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,
+    ) -> Result<(), String> {
+        if self.cluster.contradiction().is_some() {
+            return Ok(());
+        }
+        let (archiver, now_ms) = (self.archiver.clone(), self.now_ms());
+        run_blocking(move || step(&archiver, now_ms).map_err(io::Error::other)).await
+    }
+
+    fn report(&self, task: Task, result: Result<(), String>) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(reason) = &result {
+            self.files.reconnect();
+            if failures[task as usize].is_none() {
+                tracing::error!(target: LOG_TARGET, reason, "the archive could not be updated; the node will retry");
+            }
+        }
+        failures[task as usize] = result.err().map(|reason| shorten(&reason));
+        let status = self.archiver.status();
+        self.cluster.with_readiness(|readiness| {
+            if let Some(reported) = &mut readiness.parts {
+                reported.until = status.until.unwrap_or(reported.until);
+                reported.has_gap = status.has_gap;
+                reported.failure = failures.iter().flatten().next().cloned();
+            }
+        });
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster.clock().boot().ms_since(self.started)
+    }
+}

@@ -1,0 +1,271 @@
+//! The clusters that have files in a backup destination, and which of them a restore may choose.
+
+use super::files::BackupFiles;
+use super::parts::{self, RevocationLogFile};
+use super::storage::open_archive;
+use crate::boot::{BootError, secrets};
+use crate::config::NodeSecrets;
+use curfew_archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, Head};
+use curfew_backup::{BackupError, BackupHeader};
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::{ClusterId, LogIndex, Timestamp};
+use curfew_platform::clock::wait::{self, Deadline};
+use curfew_state::Lineage;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A running cluster writes to its destination within this time, even during a writer takeover.
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A directory or bucket that contains the nodes' backups. All functions block.
+#[derive(Clone)]
+pub struct Destination {
+    /// Access to the files.
+    pub files: BackupFiles,
+    /// The directory, or an `s3://` address.
+    pub path: PathBuf,
+    pub(crate) secrets: Option<Arc<SecretRing>>,
+}
+
+/// The contents of a destination.
+pub struct Inventory {
+    /// The clusters, starting with the one that wrote most recently.
+    pub clusters: Vec<StoredCluster>,
+    /// The files that could not be read.
+    pub warnings: Vec<String>,
+    quiet_until: Deadline,
+}
+
+/// The files of one cluster.
+#[derive(Clone)]
+pub struct StoredCluster {
+    /// The cluster's ID.
+    pub id: ClusterId,
+    /// The highest log index in its files.
+    pub index: LogIndex,
+    /// The earliest time in its files.
+    pub first_at: Timestamp,
+    /// The header of the file with the latest time.
+    pub latest: BackupHeader,
+    /// Its full backups, newest first.
+    pub backups: Vec<(BackupHeader, PathBuf)>,
+    /// The time that its archive reaches, if it has an archive.
+    pub archived_at: Option<Timestamp>,
+    /// The head of its archive, if that can be decrypted.
+    pub head: Option<Head>,
+    /// The revocation log that version 0.2.0 wrote, and the index that it reaches.
+    pub(crate) log_files: Vec<RevocationLogFile>,
+    pub(crate) log_index: LogIndex,
+}
+
+impl StoredCluster {
+    pub(crate) fn lineage(&self) -> Lineage {
+        let recorded = self.head.iter().flat_map(|head| &head.lineage.0);
+        let ancestors = recorded.copied().filter(|(id, _)| *id != self.id);
+        Lineage(ancestors.chain([(self.id, self.index)]).collect())
+    }
+
+    /// Whether this cluster was restored from `other`, which has written nothing since.
+    fn supersedes(&self, other: &Self) -> bool {
+        self.lineage().may_descend_from(other.id, other.index) && other.latest.at <= self.first_at
+    }
+}
+
+impl Inventory {
+    /// The cluster that supersedes all others, or `None` if the operator has to choose.
+    #[must_use]
+    pub fn current(&self) -> Option<&StoredCluster> {
+        let (latest, others) = self.clusters.split_first()?;
+        others
+            .iter()
+            .all(|other| latest.supersedes(other))
+            .then_some(latest)
+    }
+
+    /// The cluster with this ID.
+    #[must_use]
+    pub fn cluster(&self, id: ClusterId) -> Option<&StoredCluster> {
+        self.clusters.iter().find(|cluster| cluster.id == id)
+    }
+}
+
+impl From<ArchiveError> for BootError {
+    fn from(error: ArchiveError) -> Self {
+        Self::Restore(error.to_string())
+    }
+}
+
+impl Destination {
+    /// Sends no request.
+    ///
+    /// # Errors
+    /// The cluster secrets are invalid.
+    pub fn new(files: &BackupFiles, path: &Path, found: &NodeSecrets) -> Result<Self, BootError> {
+        let secrets = secrets::given(found)?.map(Arc::new);
+        Ok(Self {
+            files: files.clone(),
+            path: path.to_owned(),
+            secrets,
+        })
+    }
+
+    /// The archive of a cluster, which may be empty.
+    #[must_use]
+    pub fn archive(&self, cluster: ClusterId) -> Archive {
+        open_archive(&self.files, &self.path, (cluster, 0), self.secrets.clone())
+    }
+
+    /// Reads the header of every backup and the head of every archive.
+    ///
+    /// # Errors
+    /// The destination or one of its archives cannot be read.
+    pub fn inventory(&self) -> Result<Inventory, BootError> {
+        let unreadable = |error: io::Error| {
+            let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
+            let advice = if is_denied {
+                "; run the command with sudo"
+            } else {
+                ""
+            };
+            BootError::Restore(format!(
+                "{} cannot be read: {error}{advice}",
+                self.path.display()
+            ))
+        };
+        let (mut clusters, mut warnings) = (BTreeMap::new(), Vec::new());
+        for (header, path) in self.backups(&mut warnings).map_err(unreadable)? {
+            add(&mut clusters, &header).backups.push((header, path));
+        }
+        for id in self.archived_clusters().map_err(unreadable)? {
+            let archive = self.archive(id);
+            if let Some(header) = archive.latest_header()? {
+                let cluster = add(
+                    &mut clusters,
+                    &BackupHeader {
+                        cluster: id,
+                        ..header
+                    },
+                );
+                cluster.archived_at = Some(header.at);
+                cluster.head = archive.head().ok().flatten().map(|(_, head)| head);
+            }
+        }
+        let log_files = parts::list(&self.files, &self.path).map_err(unreadable)?;
+        for file in log_files.iter().filter(|file| file.next_after.is_none()) {
+            match self.files.header(&file.path) {
+                Ok(header) => {
+                    let cluster = add(&mut clusters, &header);
+                    cluster.log_index = cluster.log_index.max(header.index);
+                }
+                Err(error) => warnings.push(format!("{} {error}", file.path.display())),
+            }
+        }
+        for file in log_files {
+            clusters
+                .entry(file.cluster)
+                .and_modify(|cluster| cluster.log_files.push(file));
+        }
+        let mut clusters: Vec<_> = clusters.into_values().collect();
+        clusters.sort_by_key(|cluster| Reverse((cluster.latest.at, cluster.index)));
+        Ok(Inventory {
+            clusters,
+            warnings,
+            quiet_until: Deadline::after(QUIET_PERIOD),
+        })
+    }
+
+    /// Waits long enough to tell whether a cluster has kept writing since `inventory` was taken.
+    ///
+    /// # Errors
+    /// Same as [`Self::inventory`].
+    pub fn is_running(&self, inventory: &Inventory, cluster: ClusterId) -> Result<bool, BootError> {
+        let latest = |inventory: &Inventory| {
+            inventory
+                .cluster(cluster)
+                .map(|found| (found.archived_at, found.latest.at))
+        };
+        loop {
+            let is_last = inventory.quiet_until.has_passed();
+            let has_written = latest(&self.inventory()?) != latest(inventory);
+            if has_written || is_last {
+                return Ok(has_written);
+            }
+            wait::sleep_thread(QUIET_CHECK_INTERVAL);
+        }
+    }
+
+    /// Deletes a cluster's files, except for its fence marker. Full backups go first, so that an
+    /// interrupted deletion leaves none without its later revocations.
+    ///
+    /// # Errors
+    /// A file cannot be deleted.
+    pub fn delete(&self, cluster: &StoredCluster) -> Result<(), BootError> {
+        let backups = cluster
+            .backups
+            .iter()
+            .map(|(_, path)| self.files.remove(path));
+        let log_files = cluster
+            .log_files
+            .iter()
+            .map(|file| file.remove(&self.files));
+        let removed: io::Result<()> = backups.chain(log_files).collect();
+        removed.map_err(|error| BootError::Restore(error.to_string()))?;
+        Ok(self.archive(cluster.id).delete()?)
+    }
+
+    pub(super) fn archived_clusters(&self) -> io::Result<Vec<ClusterId>> {
+        let names = self
+            .files
+            .subdirectories(&self.path.join(ARCHIVE_DIRECTORY))?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// All full backups, whatever their names, newest first.
+    fn backups(&self, warnings: &mut Vec<String>) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
+        let mut found = Vec::new();
+        for (name, _) in self.files.list(&self.path)? {
+            let path = self.path.join(&name);
+            if name.ends_with(".part") || path.exists() && !path.is_file() {
+                continue;
+            }
+            match self.files.header(&path) {
+                Ok(header) if header.after.is_some() => {}
+                Ok(header) => found.push((header, path)),
+                Err(BackupError::Foreign | BackupError::Io(_)) if !name.ends_with(".backup") => {}
+                Err(error) => warnings.push(format!("{} {error}", path.display())),
+            }
+        }
+        found.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
+        Ok(found)
+    }
+}
+
+fn add<'a>(
+    clusters: &'a mut BTreeMap<ClusterId, StoredCluster>,
+    header: &BackupHeader,
+) -> &'a mut StoredCluster {
+    let cluster = clusters
+        .entry(header.cluster)
+        .or_insert_with(|| StoredCluster {
+            id: header.cluster,
+            index: header.index,
+            first_at: header.at,
+            latest: header.clone(),
+            backups: Vec::new(),
+            archived_at: None,
+            head: None,
+            log_files: Vec::new(),
+            log_index: 0,
+        });
+    cluster.index = cluster.index.max(header.index);
+    cluster.first_at = cluster.first_at.min(header.at);
+    if header.at > cluster.latest.at {
+        cluster.latest = header.clone();
+    }
+    cluster
+}

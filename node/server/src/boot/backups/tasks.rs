@@ -1,0 +1,137 @@
+//! Starts and stops the tasks that use the backup destination.
+
+use super::archiving::Archiving;
+use super::files::BackupFiles;
+use super::inventory::Destination;
+use super::schedule::Schedule;
+use super::storage::open_archive;
+use super::watch::Watcher;
+use crate::boot::runtimes::OwnRuntime;
+use crate::bucket::is_s3;
+use crate::config::Config;
+use curfew_archive::{Archiver, ArchiverSettings};
+use curfew_consensus::raft::Cluster;
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::ClusterId;
+use curfew_platform::clock::wait;
+use curfew_state::{ChangeTracker, State};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "curfew_node::boot::backups";
+
+/// If more rows than this are waiting to be archived, the node drops them and writes a new base.
+const PENDING_ROWS_MAX: usize = 1_000_000;
+/// How long an unresponsive destination can delay startup, or the first scheduled backup.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// How often the writer lists its archive. Listing a bucket costs requests.
+const DIRECTORY_CHECK_MS: u64 = 10_000;
+const BUCKET_CHECK_MS: u64 = 60_000;
+
+/// Returns a function that starts tracking changes if this node is configured to archive them.
+pub(in crate::boot) fn change_tracking(config: &Config) -> fn(&State) -> Option<ChangeTracker> {
+    if config.backup.directory.is_some() && config.backup.revocations {
+        |state| (!state.is_drill()).then(|| ChangeTracker::new(state, PENDING_ROWS_MAX))
+    } else {
+        |_| None
+    }
+}
+
+/// A handle to the running tasks.
+#[derive(Clone, Default)]
+pub(in crate::boot) struct BackupTasks(Arc<OnceLock<Archiving>>);
+
+impl BackupTasks {
+    /// Looks for a fence marker before it returns, so call it before the node serves requests.
+    pub(in crate::boot) async fn start(
+        runtime: &OwnRuntime,
+        cluster: &Cluster,
+        config: &Config,
+        ring: &Arc<SecretRing>,
+        changes: Option<ChangeTracker>,
+    ) -> Self {
+        let tasks = Self::default();
+        if let Some(path) = config.backup.directory.clone() {
+            let schedule = Schedule::new(cluster.clone(), ring.clone(), config, path.clone());
+            let files = BackupFiles::new(config.backup.s3());
+            let destination = Destination {
+                files,
+                path,
+                secrets: Some(ring.clone()),
+            };
+            let watcher = Watcher::new(cluster.clone(), destination);
+            let _ =
+                wait::timeout(STARTUP_WAIT, runtime.spawn(watcher.clone().check_marker())).await;
+            let every_seconds = config.backup.every.seconds();
+            runtime.spawn(tasks.clone().run(watcher, schedule, changes, every_seconds));
+        }
+        tasks
+    }
+
+    /// Archives the last changes before the process exits.
+    pub(in crate::boot) async fn flush(&self) {
+        if let Some(archiving) = self.0.get() {
+            archiving.flush().await;
+        }
+    }
+
+    async fn run(
+        self,
+        watcher: Watcher,
+        schedule: Schedule,
+        changes: Option<ChangeTracker>,
+        every_seconds: u64,
+    ) {
+        let (
+            cluster,
+            Destination {
+                files,
+                path,
+                secrets,
+            },
+        ) = (&watcher.cluster, &watcher.destination);
+        let id = wait_until_formed(cluster).await;
+        if cluster.view().read().is_drill() {
+            tracing::warn!(target: LOG_TARGET, "this cluster is a restore drill, so it ignores backup.directory");
+            return;
+        }
+        cluster.note_backups(|backups| backups.every_seconds = Some(every_seconds));
+        let Some(changes) = changes else {
+            let never = Notify::new();
+            tokio::join!(watcher.run(id), schedule.run(&never));
+            return;
+        };
+        let node = cluster.node_id();
+        let check_interval_ms = if is_s3(path) {
+            BUCKET_CHECK_MS
+        } else {
+            DIRECTORY_CHECK_MS
+        };
+        let settings = ArchiverSettings {
+            node,
+            base_interval_ms: every_seconds * 1_000,
+            check_interval_ms,
+        };
+        let archive = open_archive(files, path, (id, node), secrets.clone());
+        let archiver = Archiver::new(archive, settings, cluster.view().clone(), changes);
+        let archiving = self
+            .0
+            .get_or_init(|| Archiving::new(cluster.clone(), archiver, files.clone()));
+        let backups = async {
+            // Report the first backup only once a restore would keep the sessions.
+            let _ = wait::timeout(STARTUP_WAIT, archiving.became_available.notified()).await;
+            schedule.run(&archiving.became_available).await;
+        };
+        tokio::join!(watcher.run(id), archiving.run(), backups);
+    }
+}
+
+async fn wait_until_formed(cluster: &Cluster) -> ClusterId {
+    loop {
+        if let Some(facts) = cluster.view().read().cluster() {
+            return facts.cluster_id;
+        }
+        wait::sleep(Duration::from_millis(100)).await;
+    }
+}

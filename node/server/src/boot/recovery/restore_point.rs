@@ -1,0 +1,262 @@
+//! Combines the files in a backup destination into the state that a restore starts from.
+
+use super::ended::{Exported, end_by_parts, end_exported};
+use super::other_clusters::end_by_other_cluster;
+use crate::boot::BootError;
+use crate::boot::backups::inventory::{Destination, Inventory, StoredCluster};
+use curfew_archive::{ArchivedState, Gaps};
+use curfew_backup::{BackupHeader, Protection};
+use curfew_model::domain::{ApiKey, Position, Timestamp};
+use curfew_platform::clock::Clock;
+use curfew_state::State;
+use std::path::Path;
+
+/// If a full backup is this much newer than the archive, archiving had stopped.
+const ARCHIVE_AGE_MAX_MS: u64 = 10_000;
+
+/// A state to restore, and what is known about it.
+pub struct RestorePoint {
+    /// The state.
+    pub state: State,
+    /// The last log entry that it contains.
+    pub position: Position,
+    /// Its time. A state from an archive contains every write acknowledged before this time.
+    pub at: Timestamp,
+    /// The time up to which revocations are known. If `None`, sessions cannot be kept safely.
+    pub revocations_until: Option<Timestamp>,
+    /// The result of applying later revocations to an older state.
+    pub later: Option<Exported>,
+    /// Warnings to show before the operator confirms.
+    pub warnings: Vec<String>,
+}
+
+impl RestorePoint {
+    /// The state in a full backup.
+    #[must_use]
+    pub fn from_backup(header: &BackupHeader, state: State) -> Self {
+        Self {
+            state,
+            position: header.position(),
+            at: header.at,
+            revocations_until: None,
+            later: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// The latest state in a cluster's archive, verified by its digest.
+    ///
+    /// # Errors
+    /// The archive is incomplete or cannot be read.
+    pub fn from_archive(
+        destination: &Destination,
+        cluster: &StoredCluster,
+        gaps: Gaps,
+    ) -> Result<Self, BootError> {
+        let backups = cluster
+            .backups
+            .iter()
+            .filter(|(header, _)| matches!(header.protection, Protection::ClusterSecret(_)));
+        let backups: Vec<_> = backups
+            .map(|(header, path)| (header.index, path.clone()))
+            .collect();
+        let loaded = destination.archive(cluster.id).load(&backups, gaps);
+        let ArchivedState {
+            state,
+            until,
+            mut warnings,
+        } = loaded.map_err(|error| {
+            BootError::Restore(format!(
+                "{error}\nSee \"If the restore fails\" in docs/run/disaster-recovery.md"
+            ))
+        })?;
+        if let Some((archived_at, (newest, _))) = cluster.archived_at.zip(cluster.backups.first())
+            && newest.at.ms_since(archived_at) > ARCHIVE_AGE_MAX_MS
+        {
+            warnings.push(format!(
+                "archiving stopped at {archived_at}, before the newest full backup, so no logout after the \
+                 backup is known. To revoke all sessions instead, restore from the backup file alone"
+            ));
+        }
+        let position = Position {
+            cluster: cluster.id,
+            index: state.last_applied(),
+        };
+        Ok(Self {
+            state,
+            position,
+            at: until,
+            revocations_until: Some(until),
+            later: None,
+            warnings,
+        })
+    }
+
+    /// The number of sessions that would be active if the sessions were kept.
+    #[must_use]
+    pub fn active_sessions(&self) -> u64 {
+        self.state.count_active_at(self.now())
+    }
+
+    /// Applies a file written by `curfew revocations export`.
+    ///
+    /// # Errors
+    /// The export is damaged, or does not continue this state.
+    pub fn apply_export(&mut self, export: &Path) -> Result<(), BootError> {
+        let now = self.now();
+        let later = end_exported(&mut self.state, self.position, export, now)?;
+        self.note_later(later);
+        Ok(())
+    }
+
+    /// Applies all revocations in a destination that this state lacks, including those of related
+    /// clusters.
+    ///
+    /// # Errors
+    /// Some of this cluster's revocations are missing or cannot be read.
+    pub fn apply_revocations(
+        &mut self,
+        destination: &Destination,
+        inventory: &Inventory,
+    ) -> Result<(), BootError> {
+        if let Some(own) = inventory.cluster(self.position.cluster) {
+            self.apply_own(destination, own)?;
+        }
+        let (own, lineage) = (self.position.cluster, self.state.lineage());
+        for other in inventory.clusters.iter().filter(|other| other.id != own) {
+            let fork = lineage.fork_with(&other.lineage());
+            if fork < Some(other.log_index) {
+                let (log, now) = ((&destination.files, &other.log_files[..]), self.now());
+                self.warnings.extend(end_by_other_cluster(
+                    &mut self.state,
+                    log,
+                    destination.secrets.as_deref(),
+                    now,
+                ));
+            }
+            // Without its head, the other cluster's lineage is unknown until its state is loaded.
+            if other.archived_at.is_some()
+                && (fork.is_some() || other.head.is_none())
+                && let Err(error) = self.apply_relative(destination, other)
+            {
+                self.warnings.push(format!(
+                    "any revocations in cluster {} are not applied: {error}",
+                    other.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_own(
+        &mut self,
+        destination: &Destination,
+        own: &StoredCluster,
+    ) -> Result<(), BootError> {
+        let mut known = (self.position, self.at);
+        if self.revocations_until.is_none() && own.archived_at.is_some() {
+            let latest = Self::from_archive(destination, own, Gaps::Refuse)?;
+            if latest.position.index < self.position.index {
+                return Err(BootError::Restore(format!(
+                    "the archive ends at {}, before the backup was made at {}. To restore without the sessions, omit --revocations",
+                    latest.position, self.position
+                )));
+            }
+            known = (latest.position, latest.at);
+            self.retain_valid_in(latest);
+        }
+        // During a rolling upgrade, the revocation log of an older node may reach further.
+        if own.archived_at.is_none() || own.log_index > known.0.index {
+            let now = self.now();
+            if let Some(later) =
+                end_by_parts(&mut self.state, known, destination, &own.log_files, now)?
+            {
+                self.note_later(later);
+            }
+        }
+        Ok(())
+    }
+
+    fn retain_valid_in(&mut self, mut latest: Self) {
+        let count_keys = |state: &State| state.api_keys_after(None, usize::MAX).len() as u64;
+        let (sessions, keys) = (self.active_sessions(), count_keys(&self.state));
+        self.state.retain_valid_in(&latest.state);
+        latest.warnings.push(
+            "stored values are those of the backup, including non-session values that were deleted since. \
+             To restore the latest values, specify the destination instead of a file".to_owned(),
+        );
+        self.note_later(Exported {
+            has_all_policies: true,
+            until: latest.at,
+            kept_visitors: self.state.count_visitors_at(latest.now()),
+            ended: sessions.saturating_sub(self.active_sessions()),
+            api_keys_revoked: keys - count_keys(&self.state),
+            warnings: latest.warnings,
+        });
+    }
+
+    /// Two related clusters accept the sessions and API keys from before their fork, so a
+    /// revocation in either of them must hold.
+    fn apply_relative(
+        &mut self,
+        destination: &Destination,
+        other: &StoredCluster,
+    ) -> Result<(), BootError> {
+        let (id, lineage) = (other.id, self.state.lineage());
+        let files = destination.archive(id).files()?;
+        let end = files.last().map_or(0, |file| file.index).max(other.index);
+        if lineage
+            .0
+            .iter()
+            .any(|(ancestor, fork)| *ancestor == id && *fork >= end)
+        {
+            return Ok(());
+        }
+        let relative = Self::from_archive(destination, other, Gaps::Accept)?;
+        let Some(fork) = lineage.fork_with(&relative.state.lineage()) else {
+            return Ok(());
+        };
+        let before = self.active_sessions();
+        self.state.end_revoked_in(&relative.state, fork);
+        self.warnings.push(format!(
+            "the related cluster {id} ran separately until {}, and its revocations also apply. \
+             Sessions that are revoked only for that reason: {}.",
+            relative.at,
+            before.saturating_sub(self.active_sessions())
+        ));
+        let is_shared = |key: &ApiKey| key.index <= fork;
+        for key in self
+            .state
+            .api_keys_after(None, usize::MAX)
+            .iter()
+            .filter(|key| is_shared(key))
+        {
+            let consequence = match relative.state.api_key(key.id) {
+                None => "so the restore revokes it",
+                Some(theirs) if theirs.hash != key.hash => {
+                    "so rotate it again if you rotated it there"
+                }
+                Some(_) => continue,
+            };
+            self.warnings.push(format!(
+                "cluster {id} does not accept the API key {}, {consequence}",
+                key.name
+            ));
+        }
+        self.state
+            .retain_api_keys(|key| !is_shared(key) || relative.state.api_key(key.id).is_some());
+        self.warnings.extend(relative.warnings);
+        Ok(())
+    }
+
+    fn note_later(&mut self, mut later: Exported) {
+        self.revocations_until = self.revocations_until.max(Some(later.until));
+        self.warnings.append(&mut later.warnings);
+        self.later = Some(later);
+    }
+
+    /// A slow clock on this machine must not make expired sessions active again.
+    fn now(&self) -> Timestamp {
+        Timestamp(Clock::system().wall_ms()).max(self.revocations_until.unwrap_or_default())
+    }
+}

@@ -1,0 +1,220 @@
+//! Selects and opens the backups that `curfew restore` and `curfew backup` read.
+
+use super::Console;
+use super::args::PassphraseArgs;
+use super::error::CliError;
+use super::terminal::meter::Meter;
+use super::terminal::show::{self, clean};
+use curfew_backup::{Backup, BackupError, Protection};
+use curfew_model::domain::ClusterId;
+use curfew_server::boot::{BackupFiles, Destination, Inventory, StoredCluster, read_backup};
+use curfew_server::config::NodeSecrets;
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+
+/// A backup destination and its contents.
+pub(super) struct BackupSource<'a> {
+    pub(super) destination: Destination,
+    pub(super) inventory: Inventory,
+    secrets: &'a NodeSecrets,
+}
+
+/// One row of `curfew backup list`.
+#[derive(Serialize)]
+pub(super) struct ClusterSummary {
+    cluster: String,
+    first_backup_at: String,
+    last_write_at: String,
+    /// `None` if the cluster's files cannot be decrypted.
+    sessions: Option<u64>,
+    full_backups: usize,
+    has_archive: bool,
+    restored_from: Option<String>,
+    fenced_by: Option<String>,
+}
+
+impl<'a> BackupSource<'a> {
+    pub(super) fn read(
+        console: &mut Console<'_>,
+        files: &BackupFiles,
+        path: &Path,
+        secrets: &'a NodeSecrets,
+    ) -> Result<Self, CliError> {
+        let destination = Destination::new(files, path, secrets)?;
+        let inventory = destination.inventory()?;
+        warn(console, &inventory.warnings);
+        Ok(Self {
+            destination,
+            inventory,
+            secrets,
+        })
+    }
+
+    /// The cluster that the operator has specified, or the only unambiguous choice.
+    pub(super) fn choose(&self, id: Option<ClusterId>) -> Result<&StoredCluster, CliError> {
+        let inventory = &self.inventory;
+        let chosen = id.map_or_else(|| inventory.current(), |id| inventory.cluster(id));
+        chosen.ok_or_else(|| {
+            let (path, table) = (self.destination.path.display(), self.table());
+            CliError::Failed(match id {
+                _ if inventory.clusters.is_empty() => format!("{path} has no backup that can be read"),
+                Some(id) => format!("{path} has no backups of cluster {id}. It contains:\n{}", table.trim_end()),
+                None => format!(
+                    "{path} contains backups of several clusters, and it is unclear which one to use:\n{table}\
+                     Specify the cluster that has your applications' data with --cluster ID"
+                ),
+            })
+        })
+    }
+
+    /// Fails if the cluster is still writing to the destination. Takes up to 15 seconds.
+    pub(super) fn require_stopped(
+        &self,
+        console: &mut Console<'_>,
+        id: ClusterId,
+    ) -> Result<(), CliError> {
+        console.note(&format!(
+            "checking that cluster {id} has stopped, which takes up to 15 seconds"
+        ));
+        if self.destination.is_running(&self.inventory, id)? {
+            return Err(CliError::Refused(format!(
+                "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first",
+                self.destination.path.display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Opens the cluster's newest intact full backup, if it has one.
+    pub(super) fn open_newest(
+        &self,
+        console: &mut Console<'_>,
+        cluster: &StoredCluster,
+        passphrase: &PassphraseArgs,
+    ) -> Result<Option<(Backup, PathBuf)>, CliError> {
+        for (header, path) in &cluster.backups {
+            let name = path.display();
+            if matches!(header.protection, Protection::Passphrase { .. })
+                && passphrase.passphrase_file.is_none()
+            {
+                console.note(&clean(&format!(
+                    "{name} was skipped because it needs --passphrase-file"
+                )));
+                continue;
+            }
+            match self.destination.files.open(path, progress()) {
+                Ok(backup) => return Ok(Some((backup, path.clone()))),
+                Err(error @ (BackupError::Cut | BackupError::Damaged)) => {
+                    warn(
+                        console,
+                        &[format!("{name} {error}; trying the previous backup")],
+                    );
+                }
+                Err(error) => return Err(CliError::Failed(format!("{name} {error}"))),
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn no_backup(&self, cluster: &StoredCluster) -> CliError {
+        CliError::Failed(format!(
+            "{} has no intact backup of cluster {}. Use another copy, or select another cluster with --cluster ID",
+            self.destination.path.display(),
+            cluster.id
+        ))
+    }
+
+    pub(super) fn summaries(&self) -> Vec<ClusterSummary> {
+        self.inventory
+            .clusters
+            .iter()
+            .map(|cluster| self.summarize(cluster))
+            .collect()
+    }
+
+    pub(super) fn table(&self) -> String {
+        show::list(
+            &self.summaries(),
+            &[
+                ("cluster", |row| row.cluster.clone()),
+                ("first backup", |row| row.first_backup_at.clone()),
+                ("last write", |row| row.last_write_at.clone()),
+                ("sessions", |row| {
+                    row.sessions
+                        .map_or("needs its secret".to_owned(), |count| count.to_string())
+                }),
+                ("full backups", |row| show::word(&row.full_backups)),
+                ("archive", |row| show::word(&row.has_archive)),
+                ("restored from", |row| show::word(&row.restored_from)),
+                ("fenced by", |row| show::word(&row.fenced_by)),
+            ],
+        )
+    }
+
+    fn summarize(&self, cluster: &StoredCluster) -> ClusterSummary {
+        let head = cluster.head.as_ref();
+        let count_in_backup = || {
+            let (_, path) = cluster.backups.first()?;
+            let backup = open(&self.destination.files, path).ok()?;
+            Some(
+                read_backup(self.secrets, path, backup, None)
+                    .ok()?
+                    .active_sessions(),
+            )
+        };
+        let parent = head.and_then(|head| head.lineage.0.iter().nth_back(1));
+        let successor = self.destination.archive(cluster.id).replaced_by();
+        ClusterSummary {
+            cluster: cluster.id.to_string(),
+            first_backup_at: cluster.first_at.to_string(),
+            last_write_at: cluster.latest.at.to_string(),
+            sessions: head.map(|head| head.sessions).or_else(count_in_backup),
+            full_backups: cluster.backups.len(),
+            has_archive: cluster.archived_at.is_some(),
+            restored_from: parent.map(|(id, _)| id.to_string()),
+            fenced_by: successor.map_or(Some("unverified".to_owned()), |id| {
+                id.map(|id| id.to_string())
+            }),
+        }
+    }
+}
+
+pub(super) fn warn(console: &mut Console<'_>, warnings: &[String]) {
+    for warning in warnings {
+        let lines: Vec<_> = warning.lines().map(clean).collect();
+        console.note(&format!("warning: {}", lines.join("\n")));
+    }
+}
+
+/// Checks that the file is a complete backup.
+pub(super) fn open(files: &BackupFiles, path: &Path) -> Result<Backup, CliError> {
+    files
+        .open(path, progress())
+        .map_err(|error| CliError::Failed(format!("{} {error}", path.display())))
+}
+
+/// Like [`open`], but also checks the backup against `--cluster`.
+pub(super) fn open_of_cluster(
+    files: &BackupFiles,
+    path: &Path,
+    cluster: Option<ClusterId>,
+) -> Result<Backup, CliError> {
+    let backup = open(files, path)?;
+    match (backup.header().cluster, cluster) {
+        (found, Some(wanted)) if found != wanted => Err(CliError::Usage(format!(
+            "{} is a backup of cluster {found}, not {wanted}",
+            path.display()
+        ))),
+        _ => Ok(backup),
+    }
+}
+
+/// Shows the progress on a terminal. The bar disappears when the returned function is dropped.
+pub(super) fn progress() -> impl FnMut(u64, u64) {
+    let mut meter = None;
+    move |done, all| {
+        meter
+            .get_or_insert_with(|| Meter::new("backup, MiB", all))
+            .at(done, String::new())
+    }
+}

@@ -1,0 +1,129 @@
+//! Tracks the rows that `apply` changes, for the continuous backup archive.
+
+use crate::{Row, State};
+use curfew_model::domain::LogIndex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A row key that needs no allocation: the tag, and the number if the table has several rows.
+type CompactKey = (u8, Option<u64>);
+
+#[derive(Clone)]
+struct Change {
+    /// The row has not changed after this index.
+    index: LogIndex,
+    value: Option<Arc<[u8]>>,
+}
+
+/// The latest value or deletion of every row that changed in the index range `(after, index]`.
+///
+/// Applying it to any state from `after` through `index` yields the state at `index`. For that
+/// reason, a row that was created and then deleted is kept as a deletion.
+#[derive(Clone)]
+pub struct ChangeSet {
+    /// The index after which the set is complete.
+    pub after: LogIndex,
+    /// The index of the last entry that the set includes.
+    pub index: LogIndex,
+    /// The digest of the state at `index`.
+    pub digest: [u8; 32],
+    rows: BTreeMap<CompactKey, Change>,
+    rows_max: usize,
+}
+
+impl ChangeSet {
+    /// The changed rows in key order. A value of `None` is a deletion.
+    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Option<&[u8]>)> {
+        self.rows.iter().map(|((tag, number), change)| {
+            let number = number.iter().flat_map(|number| number.to_be_bytes());
+            let key = std::iter::once(*tag).chain(number).collect();
+            (key, change.value.as_deref())
+        })
+    }
+
+    /// Drops the changes up to and including `index`.
+    pub fn forget_through(&mut self, index: LogIndex) {
+        self.after = self.after.max(index.min(self.index));
+        self.rows.retain(|_, change| change.index > self.after);
+    }
+
+    /// Adds the changes that followed this set. If some are missing in between, or the result is
+    /// too large, `after` advances, so the set never claims a range that it doesn't cover.
+    pub fn append(&mut self, mut later: Self) {
+        let is_contiguous = later.after == self.index;
+        self.rows.append(&mut later.rows);
+        (self.index, self.digest) = (later.index, later.digest);
+        if self.rows.len() > self.rows_max {
+            self.forget_through(self.index);
+        } else if !is_contiguous {
+            self.forget_through(later.after);
+        }
+    }
+}
+
+/// Passes changes from the state machine to the archiver. Neither side waits for the other's work,
+/// and a slow archiver only causes changes to be coalesced.
+#[derive(Clone)]
+pub struct ChangeTracker(Arc<Mutex<ChangeSet>>);
+
+impl ChangeTracker {
+    /// Tracks the changes after `state`, up to about `rows_max` distinct rows at a time.
+    #[must_use]
+    pub fn new(state: &State, rows_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(ChangeSet {
+            after: state.last_applied(),
+            index: state.last_applied(),
+            digest: state.digest(),
+            rows: BTreeMap::new(),
+            rows_max,
+        })))
+    }
+
+    /// Records the rows that have changed since the previous call. `state` is the result.
+    ///
+    /// # Panics
+    /// If a key is not a tag followed by an optional 64-bit number, which indicates a bug.
+    pub fn record(&self, state: &State, rows: &[Row]) {
+        let (mut changes, index) = (self.lock(), state.last_applied());
+        (changes.index, changes.digest) = (index, state.digest());
+        if changes.rows.len() > changes.rows_max {
+            // The archiver frees the obsolete rows, because that would stall `apply`.
+            changes.after = index;
+            return;
+        }
+        for Row { key, value, .. } in rows {
+            let number = (key.len() > 1)
+                .then(|| u64::from_be_bytes(key[1..].try_into().expect("a 64-bit row key")));
+            let value = value.clone();
+            changes
+                .rows
+                .insert((key[0], number), Change { index, value });
+        }
+    }
+
+    /// Starts over after a snapshot has replaced the state, because the changes in between are
+    /// unknown.
+    pub fn reset(&self, state: &State) {
+        let (mut changes, index) = (self.lock(), state.last_applied());
+        (changes.after, changes.index, changes.digest) = (index, index, state.digest());
+    }
+
+    /// Returns the changes since the previous call.
+    #[must_use]
+    pub fn take(&self) -> ChangeSet {
+        let mut changes = self.lock();
+        let empty = ChangeSet {
+            after: changes.index,
+            rows: BTreeMap::new(),
+            ..*changes
+        };
+        let mut taken = std::mem::replace(&mut *changes, empty);
+        drop(changes);
+        taken.forget_through(taken.after);
+        taken
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ChangeSet> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,55 @@
+//! How clusters are related through restores and quorum recoveries.
+
+use crate::{INDEX_GAP, State};
+use curfew_model::domain::{ClusterId, LogIndex};
+use serde::{Deserialize, Serialize};
+
+/// The clusters that a state has belonged to, oldest first, each with the last log index that it
+/// contributed. The last element is the current cluster. Releases before level 23 did not record
+/// ancestors, so the earliest ones may be missing.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Lineage(pub Vec<(ClusterId, LogIndex)>);
+
+impl Lineage {
+    /// The last log index that both histories have in common, or `None` if they are unrelated.
+    #[must_use]
+    pub fn fork_with(&self, other: &Self) -> Option<LogIndex> {
+        let shared = self.0.iter().filter_map(|(cluster, index)| {
+            let (_, other_index) = other.0.iter().find(|(id, _)| id == cluster)?;
+            Some(*index.min(other_index))
+        });
+        shared.max()
+    }
+
+    /// Whether the history passes through `cluster`.
+    #[must_use]
+    pub fn includes(&self, cluster: ClusterId) -> bool {
+        self.0.iter().any(|(id, _)| *id == cluster)
+    }
+
+    /// Whether a cluster that has reached `index` is an ancestor, or predates the recorded ones.
+    /// Every restore raises the index by [`INDEX_GAP`].
+    #[must_use]
+    pub fn may_descend_from(&self, cluster: ClusterId, index: LogIndex) -> bool {
+        let oldest = self.0.first().map_or(0, |(_, index)| *index);
+        self.includes(cluster) || index / INDEX_GAP < oldest / INDEX_GAP
+    }
+}
+
+impl State {
+    /// The lineage of this state. It is empty before the cluster has formed.
+    #[must_use]
+    pub fn lineage(&self) -> Lineage {
+        let clusters = self.cluster().into_iter().flat_map(|facts| {
+            let own = (facts.cluster_id, self.last_applied);
+            facts.ancestors.iter().copied().chain([own])
+        });
+        Lineage(clusters.collect())
+    }
+
+    /// Whether `curfew restore --drill` created this cluster.
+    #[must_use]
+    pub fn is_drill(&self) -> bool {
+        self.cluster().is_some_and(|facts| facts.is_drill)
+    }
+}

@@ -1,0 +1,522 @@
+//! Three real archivers write to an unreliable in-memory destination while their nodes restart,
+//! install snapshots, lose quorum, and change secrets. At any point, a restore must reproduce the
+//! state exactly and contain every write that was acknowledged before the time it reports.
+
+use crate::replay::log::{ReplayEntry, apply, logs, replay};
+use curfew_archive::{
+    Archive, ArchiveError, ArchivedState, Archiver, ArchiverSettings, Gaps, Storage, WriteContent,
+};
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
+use curfew_crypto::tokens::first_keyring;
+use curfew_model::domain::{AuditRecord, ClusterId, Policy, SecretHash, Timestamp};
+use curfew_state::{ChangeTracker, NewCluster, OldSessions, State, StateWriter};
+use proptest::prelude::*;
+use proptest::sample::Index;
+use proptest::strategy::ValueTree as _;
+use proptest::test_runner::TestRunner;
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+/// The time of a barrier is this value plus the number of committed entries, so that a reported
+/// time shows which entries were acknowledged. It is later than any time in a log.
+const BARRIER_EPOCH: u64 = 1 << 62;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Fault {
+    Rejected,
+    ResponseLost,
+    /// The write times out and takes effect later.
+    Delayed,
+}
+
+#[derive(Default)]
+struct Files {
+    stored: BTreeMap<PathBuf, Vec<u8>>,
+    delayed: Vec<(PathBuf, Vec<u8>)>,
+    /// The faults of the next requests.
+    faults: Vec<Option<Fault>>,
+}
+
+#[derive(Default)]
+struct Memory(Mutex<Files>);
+
+impl Memory {
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.0.lock().expect("no thread panicked")
+    }
+
+    fn request<T>(&self, act: impl FnOnce(&mut Files, Option<Fault>) -> T) -> io::Result<T> {
+        let mut files = self.files();
+        let fault = files.faults.pop().flatten();
+        let result = (fault != Some(Fault::Rejected)).then(|| act(&mut files, fault));
+        result
+            .filter(|_| fault.is_none())
+            .ok_or(io::ErrorKind::TimedOut.into())
+    }
+}
+
+impl Storage for Memory {
+    fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
+        let entry = |(path, bytes): (&PathBuf, &Vec<u8>)| {
+            Some((
+                path.strip_prefix(directory).ok()?.display().to_string(),
+                bytes.len() as u64,
+            ))
+        };
+        self.request(|files, _| files.stored.iter().filter_map(entry).collect())
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+        let bytes = self.request(|files, _| files.stored.get(path).cloned())?;
+        Ok(Box::new(io::Cursor::new(
+            bytes.ok_or(io::ErrorKind::NotFound)?,
+        )))
+    }
+
+    fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        content(&mut bytes)?;
+        self.request(|files, fault| match fault {
+            Some(Fault::Delayed) => files.delayed.push((path.to_owned(), bytes)),
+            _ => drop(files.stored.insert(path.to_owned(), bytes)),
+        })
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.request(|files, _| drop(files.stored.remove(path)))
+    }
+}
+
+fn secrets(bytes: &[u8]) -> Arc<SecretRing> {
+    let secret = |byte: &u8| {
+        ClusterSecret::from_bytes(
+            format!("{byte}-0123456789-abcdefghijklmnopqrstuvwxyz").as_bytes(),
+        )
+    };
+    let secrets = bytes
+        .iter()
+        .map(|byte| secret(byte).expect("a valid secret"));
+    Arc::new(SecretRing::new(secrets.collect()).expect("distinct secrets"))
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    Commit(usize),
+    Apply,
+    InstallSnapshot,
+    Round {
+        has_quorum: bool,
+    },
+    Maintain,
+    Restart {
+        is_clean: bool,
+        replayed: usize,
+        secrets: [u8; 2],
+    },
+    DeliverDelayedWrite,
+    Restore,
+}
+
+/// A node, what it does, and the faults that its requests encounter.
+fn steps() -> impl Strategy<Value = (usize, Action, Vec<Option<Fault>>)> {
+    let restart = (
+        any::<bool>(),
+        0..10_usize,
+        prop::sample::select(&[[1, 2], [2, 1]]),
+    );
+    let action = prop_oneof![
+        8 => (1..8_usize).prop_map(Action::Commit),
+        3 => Just(Action::Apply),
+        1 => Just(Action::InstallSnapshot),
+        16 => prop::bool::weighted(0.8).prop_map(|has_quorum| Action::Round { has_quorum }),
+        6 => Just(Action::Maintain),
+        1 => restart.prop_map(|(is_clean, replayed, secrets)| Action::Restart { is_clean, replayed, secrets }),
+        1 => Just(Action::DeliverDelayedWrite),
+        3 => Just(Action::Restore),
+    ];
+    let fault = prop::sample::select(&[Fault::Rejected, Fault::ResponseLost, Fault::Delayed]);
+    (
+        0..3_usize,
+        action,
+        prop::collection::vec(prop::option::weighted(0.1, fault), 5),
+    )
+}
+
+struct Node {
+    state: StateWriter,
+    /// The number of applied entries.
+    applied: usize,
+    tracker: ChangeTracker,
+    archiver: Archiver,
+}
+
+impl Node {
+    fn apply_up_to(&mut self, entries: &[ReplayEntry]) {
+        let mut state = self.state.write();
+        for batch in entries[self.applied..].chunks(3) {
+            let applied = batch.iter().filter_map(|entry| apply(&mut state, entry));
+            let rows: Vec<_> = applied.flat_map(|applied| applied.rows).collect();
+            self.tracker.record(&state, &rows);
+        }
+        self.applied = entries.len();
+    }
+}
+
+struct World {
+    log: Vec<ReplayEntry>,
+    committed: usize,
+    now_ms: u64,
+    rows_max: usize,
+    storage: Arc<Memory>,
+    nodes: Vec<Node>,
+    /// The latest time that any node has reported as archived.
+    reported: Option<Timestamp>,
+}
+
+impl World {
+    fn new(log: Vec<ReplayEntry>, rows_max: usize) -> Self {
+        let committed = 1 + log
+            .iter()
+            .position(|entry| entry.request.is_some())
+            .expect("a first command");
+        let mut world = Self {
+            log,
+            committed,
+            now_ms: 0,
+            rows_max,
+            storage: Arc::default(),
+            nodes: Vec::new(),
+            reported: None,
+        };
+        world.nodes = (0..3)
+            .map(|id| world.start(id, committed, &[1, 2]))
+            .collect();
+        world
+    }
+
+    /// A world with a fixed log of at least 40 entries, the first 10 of which are archived.
+    fn archived() -> Self {
+        let mut runner = TestRunner::deterministic();
+        let mut generated =
+            std::iter::repeat_with(|| logs(60).new_tree(&mut runner).expect("a log").current());
+        let mut world = Self::new(
+            generated.find(|log| log.len() >= 40).expect("a long log"),
+            usize::MAX,
+        );
+        world.settle(10);
+        world
+    }
+
+    fn archive(&self, cluster: ClusterId, ring: &[u8]) -> Archive {
+        Archive::new(
+            self.storage.clone(),
+            Path::new("backups"),
+            cluster,
+            Some(secrets(ring)),
+        )
+    }
+
+    fn start(&self, id: usize, applied: usize, ring: &[u8]) -> Node {
+        let state = replay(&self.log[..applied]);
+        let (tracker, state) = (
+            ChangeTracker::new(&state, self.rows_max),
+            StateWriter::new(state),
+        );
+        let settings = ArchiverSettings {
+            node: id as u64 + 1,
+            base_interval_ms: 60_000,
+            check_interval_ms: 4_000,
+        };
+        let archiver = Archiver::new(
+            self.archive(CLUSTER, ring),
+            settings,
+            state.view().clone(),
+            tracker.clone(),
+        );
+        Node {
+            state,
+            applied,
+            tracker,
+            archiver,
+        }
+    }
+
+    fn act(&mut self, id: usize, action: &Action) -> Result<(), ArchiveError> {
+        let (node, committed) = (&mut self.nodes[id], &self.log[..self.committed]);
+        self.reported = self.reported.max(node.archiver.status().until);
+        match *action {
+            Action::Commit(count) => self.committed = self.log.len().min(self.committed + count),
+            Action::Apply => node.apply_up_to(committed),
+            Action::InstallSnapshot => {
+                let state = replay(committed);
+                node.tracker.reset(&state);
+                (*node.state.write(), node.applied) = (state, committed.len());
+            }
+            Action::Round { has_quorum } => {
+                self.now_ms += 1_000;
+                node.archiver.read_head(self.now_ms)?;
+                let barrier_at = has_quorum.then(|| {
+                    node.apply_up_to(committed);
+                    Timestamp(BARRIER_EPOCH + committed.len() as u64)
+                });
+                node.archiver.write_changes(self.now_ms, barrier_at)?;
+            }
+            Action::Maintain => node.archiver.maintain(self.now_ms)?,
+            Action::Restart {
+                is_clean,
+                replayed,
+                secrets,
+            } => {
+                let (flushed, applied) = (is_clean.then(|| node.archiver.flush()), node.applied);
+                self.nodes[id] = self.start(id, applied.saturating_sub(replayed), &secrets);
+                self.nodes[id].apply_up_to(&self.log[..applied]);
+                flushed.transpose()?;
+            }
+            Action::DeliverDelayedWrite => {
+                let mut files = self.storage.files();
+                let delayed = files.delayed.pop();
+                files.stored.extend(delayed);
+            }
+            Action::Restore => {
+                if let Some(reported) = self.reported {
+                    let restored = self.restore().expect("the archive has a base");
+                    self.assert_contains(&restored.state, reported);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits entries and runs without faults until all of them must be archived.
+    fn settle(&mut self, committed: usize) -> State {
+        self.committed = committed;
+        self.storage.files().faults.clear();
+        for id in (0..3).cycle().take(15) {
+            for action in [Action::Round { has_quorum: true }, Action::Maintain] {
+                self.act(id, &action).expect("the destination works");
+            }
+        }
+        let restored = self.restore().expect("the archive is complete");
+        assert_eq!(restored.until, Timestamp(BARRIER_EPOCH + committed as u64));
+        restored.state
+    }
+
+    /// Loads the archive and compares the result with the log.
+    fn restore(&self) -> Result<ArchivedState, ArchiveError> {
+        self.storage.files().faults.clear();
+        let restored = self.archive(CLUSTER, &[1, 2]).load(&[], Gaps::Refuse)?;
+        let count = self
+            .log
+            .partition_point(|entry| entry.index <= restored.state.last_applied());
+        assert!(
+            restored.state.rows().eq(replay(&self.log[..count]).rows()),
+            "the rows differ"
+        );
+        self.assert_contains(&restored.state, restored.until);
+        Ok(restored)
+    }
+
+    fn assert_contains(&self, state: &State, until: Timestamp) {
+        let last_acknowledged = &self.log[(until.0 - BARRIER_EPOCH) as usize - 1];
+        assert!(
+            state.last_applied() >= last_acknowledged.index,
+            "an acknowledged write is missing"
+        );
+    }
+
+    fn paths(&self, ending: &str) -> Vec<PathBuf> {
+        let paths: Vec<_> = self.storage.files().stored.keys().cloned().collect();
+        paths
+            .into_iter()
+            .filter(|path| path.to_string_lossy().ends_with(ending))
+            .collect()
+    }
+}
+
+/// Checks that starting a new cluster changes only what the manual lists.
+fn assert_restore_keeps_the_rest(mut state: State) {
+    /// Cluster identity, signing keys, the root key, the feed, expiring outcomes, retired nodes, time,
+    /// invitations, the audit log, imports, reindexing, webhooks, and non-session values.
+    const CHANGED_TAGS: [u8; 18] = [
+        1, 3, 4, 6, 8, 9, 10, 11, 13, 15, 18, 19, 22, 26, 28, 33, 34, 36,
+    ];
+    let kept = |state: &State| {
+        let rows: Vec<_> = state
+            .rows()
+            .filter(|(key, _)| !CHANGED_TAGS.contains(&key[0]))
+            .collect();
+        (
+            rows,
+            state.count_active_at(state.last_at()),
+            state.permanent_plain_values().unwrap_or(0),
+        )
+    };
+    let (before, now) = (kept(&state), state.last_at());
+    let keyring = first_keyring(&secrets(&[1]), now, &Policy::default(), [[1; 12], [2; 12]]);
+    state
+        .restore(new_cluster(
+            now,
+            OldSessions::Keep(keyring, SecretHash([9; 32])),
+        ))
+        .expect("a formed cluster");
+    assert_eq!(kept(&state), before);
+}
+
+pub(crate) fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
+    let record = AuditRecord {
+        at: now,
+        key_name: "operator".to_owned(),
+        key_id: None,
+        client: "-".to_owned(),
+        method: "-".to_owned(),
+        path: "curfew restore".to_owned(),
+        target: None,
+        reason: None,
+        request_id: "-".to_owned(),
+        status: 200,
+        code: None,
+        count: 1,
+    };
+    NewCluster {
+        id: ClusterId(2),
+        now,
+        sessions,
+        record,
+        is_drill: false,
+    }
+}
+
+proptest! {
+    #![proptest_config(crate::replay::some_cases())]
+
+    #[test]
+    fn restore_reproduces_the_state_at_any_point(
+        log in logs(120),
+        steps in prop::collection::vec(steps(), 20..120),
+        rows_max in prop::sample::select(&[12, 60, usize::MAX]),
+        damage in prop::collection::vec(any::<(Index, Option<Index>)>(), 3),
+    ) {
+        let mut world = World::new(log, rows_max);
+        for (id, action, faults) in steps {
+            let has_faults = faults.iter().any(Option::is_some);
+            world.storage.files().faults = faults;
+            match world.act(id, &action) {
+                Err(ArchiveError::File(..) | ArchiveError::Prune(_)) if has_faults => {}
+                result => result?,
+            }
+        }
+        let state = world.settle(world.log.len());
+
+        // `head` and the last file both record where the archive ends, so losing one is detected.
+        let paths = world.paths("");
+        let intact = world.storage.files().stored.clone();
+        for (file, flipped) in damage {
+            let (mut damaged, path) = (intact.clone(), file.get(&paths));
+            match flipped {
+                Some(byte) => *byte.get_mut(damaged.get_mut(path).expect("a stored file")) ^= 1,
+                None => drop(damaged.remove(path)),
+            }
+            world.storage.files().stored = damaged;
+            prop_assert!(world.restore().ok().is_none_or(|restored| restored.state.digest() == state.digest()));
+        }
+        assert_restore_keeps_the_rest(state);
+    }
+}
+
+#[test]
+fn writer_repairs_a_gap_and_keeps_two_bases() {
+    let mut world = World::archived();
+    for committed in [20, 30, 40] {
+        let before_gap = world.restore().unwrap().state.digest();
+        world.settle(committed);
+        let newest = world.paths(".segment").pop().unwrap();
+        world.storage.files().stored.remove(&newest);
+        assert!(matches!(world.restore(), Err(error) if error.to_string().contains("has a gap")));
+        let partial = world
+            .archive(CLUSTER, &[1])
+            .load(&[], Gaps::Accept)
+            .unwrap();
+        assert_eq!(
+            (partial.state.digest(), partial.warnings.len()),
+            (before_gap, 1)
+        );
+        world.settle(committed);
+    }
+    assert_eq!(world.paths(".base").len(), 2);
+    world.storage.files().stored.clear();
+    world.settle(40);
+}
+
+#[test]
+fn standby_without_quorum_archives_what_it_has_applied() {
+    let mut world = World::archived();
+    let writers: Vec<_> = world
+        .nodes
+        .iter()
+        .map(|node| node.archiver.status().is_writer)
+        .collect();
+    assert_eq!(writers, [true, false, false]);
+    world.committed = 20;
+    world.act(2, &Action::Apply).unwrap();
+    (0..8).for_each(|_| world.act(2, &Action::Round { has_quorum: false }).unwrap());
+    let restored = world.restore().unwrap();
+    assert_eq!(restored.state.last_applied(), world.log[19].index);
+    assert_eq!(restored.until, Timestamp(BARRIER_EPOCH + 10));
+}
+
+#[test]
+fn rolled_back_cluster_does_not_overwrite_the_archive() {
+    let mut world = World::archived();
+    world.settle(20);
+    let before = world.storage.files().stored.clone();
+    world.nodes[0] = world.start(0, 10, &[1, 2]);
+    for committed in [10, 30] {
+        world.committed = committed;
+        let round = world.act(0, &Action::Round { has_quorum: true });
+        assert!(matches!(round, Err(ArchiveError::AheadOfCluster)));
+        world.act(0, &Action::Maintain).unwrap();
+        world.nodes[0].archiver.flush().unwrap();
+    }
+    assert!(world.storage.files().stored == before);
+}
+
+#[test]
+fn segment_from_a_diverged_node_fails_the_digest_check() {
+    let mut world = World::archived();
+    let node = &mut world.nodes[0];
+    let state = replay(&world.log[..40]);
+    node.tracker.record(&state, &[]);
+    node.archiver.flush().unwrap();
+    assert!(matches!(world.restore(), Err(error) if error.to_string().contains("digest differs")));
+}
+
+#[test]
+fn only_an_authentic_marker_fences_a_cluster() {
+    let world = World::archived();
+    let (archive, successor) = (world.archive(CLUSTER, &[1]), ClusterId(2));
+    assert_eq!(archive.replaced_by().unwrap(), None);
+    let latest = archive.latest_header().unwrap().unwrap();
+    let other = world.archive(ClusterId(3), &[1]);
+    other.mark_replaced(successor, &latest).unwrap();
+    for source in [other.marker_path(), world.paths("head").remove(0)] {
+        let copy = world.storage.files().stored[&source].clone();
+        world
+            .storage
+            .files()
+            .stored
+            .insert(archive.marker_path(), copy);
+        assert!(archive.replaced_by().is_err(), "{source:?}");
+    }
+
+    // The restored cluster has a new first secret, which the old nodes lack.
+    world
+        .archive(CLUSTER, &[9, 1])
+        .mark_replaced(successor, &latest)
+        .unwrap();
+    archive.delete().unwrap();
+    assert_eq!(archive.replaced_by().unwrap(), Some(successor));
+    assert_eq!(archive.latest_header().unwrap(), None);
+}
