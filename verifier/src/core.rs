@@ -37,7 +37,7 @@ const FORGOTTEN_LATE_MS: u64 = 10_000;
 const SET_BACK_MS: u64 = 60_000;
 
 /// Holds a verifier's keys, revocations, and lease, and verifies JWTs against them. It is shared by
-/// the verifying threads and the follower.
+/// the verifying threads and the feed client.
 pub struct Core {
     settings: Settings,
     issuer: ArcSwapOption<String>,

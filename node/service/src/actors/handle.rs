@@ -111,7 +111,7 @@ impl Actors {
 
     /// Updates a session. Updates to the same session run sequentially on this node. `wish`
     /// computes the patch from the current record. If an update from another node is applied first,
-    /// `wish` runs again, up to 64 times within 10 s. After that, the outcome is the rejection.
+    /// `wish` runs again, up to 64 times within 10 s. After that, the outcome is a conflict.
     ///
     /// # Errors
     /// The error that `wish` returns, or a [`ProposeError`].

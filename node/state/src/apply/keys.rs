@@ -149,8 +149,8 @@ impl State {
         }
     }
 
-    /// Stores an updated keyring and notifies the components of this node that use the decrypted
-    /// keys.
+    /// Stores an updated keyring and emits an event, so that this node and its verifiers reload
+    /// the keys.
     pub(super) fn put_keyring(&mut self, keyring: Keyring) {
         self.write_keyring(keyring);
         self.ledger.tell_once(Event::SigningKeys);
@@ -168,7 +168,7 @@ impl State {
     ///
     /// A node that has not applied this entry yet keeps signing with the key for up to
     /// `max_staleness`, and the deadlines assume that every node does so. Changing the policy's
-    /// exchange window later does not affect them.
+    /// exchange window later does not affect these deadlines.
     fn cease_to_sign(&self, entry: Entry, key: &mut SigningKeyRecord) {
         let unpublished_at = entry.at.plus_ms(
             self.policy_in_force()

@@ -1,5 +1,5 @@
-//! Applies the `Revoke` command. A session that is selected individually has its ending written
-//! immediately, whereas a bulk revocation stores a single cutoff that covers all matching sessions.
+//! Applies the `Revoke` command. Sessions that are selected individually or in a list have their
+//! endings written immediately. Other bulk revocations store a cutoff that covers all matches.
 
 use super::session::of_session;
 use crate::State;
@@ -60,8 +60,7 @@ impl State {
         let Some(session) =
             session.filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
         else {
-            // The session is unknown or has ended, and that cannot change. A retry is therefore
-            // harmless, so the outcome doesn't need to be remembered.
+            // The session is unknown or has already ended, so there is no outcome to remember.
             return Ok(CommandResult::nothing());
         };
         self.has_room_for_a_revocation()?;

@@ -166,9 +166,9 @@ impl Writes {
                 ProposalResult::Done((index, outcome)) => {
                     let known = self.local.clock.boot();
                     let lease_bound_ms = self.hub.lease_bound_ms(known).max(ended.lease_bound_ms);
-                    // The caller may confirm a revocation next, so wait for only a fraction of the
-                    // lease. Even a lagging node must query the others before the last lease
-                    // expires.
+                    // Wait for this node to apply the entry. For a revocation, wait only a fraction
+                    // of the lease, because the caller may still need time to collect the other
+                    // nodes' acknowledgments before the last lease expires.
                     let at_most = if revokes(&request.command) {
                         lease_bound_ms / 4
                     } else {
