@@ -134,7 +134,7 @@ export async function addApplication() {
         environmentLines(connection),
         caDownload(connection),
         warnings(connection),
-        facts([['Other keys', otherKeys(application)]]),
+        facts([['Other API keys', otherKeys(application)]]),
       );
     },
   };

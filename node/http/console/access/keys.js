@@ -4,7 +4,7 @@ import { href } from '../frame/address.js';
 import { Failure, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { h } from '../parts/dom.js';
-import { ago, amount, duration, when } from '../parts/format.js';
+import { ago, duration, interval, when } from '../parts/format.js';
 import { badge, check, field, heading, opens, section, shortId, table } from '../parts/parts.js';
 import { bar } from '../parts/plot.js';
 
@@ -22,7 +22,7 @@ export const keys = {
       inState('verifying'),
       inState('retired', 'withdrawn'),
     ];
-    const every = amount(policy.key_rotation_seconds, 'seconds');
+    const every = interval(policy.key_rotation_seconds);
     return [
       heading(
         'Signing keys',

@@ -5,7 +5,7 @@ import { get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { h } from '../parts/dom.js';
 import { ago, number } from '../parts/format.js';
-import { badge, check, empty, field, heading, named, pager, table, userLink } from '../parts/parts.js';
+import { badge, check, code, empty, field, heading, named, pager, table, userLink } from '../parts/parts.js';
 
 const PAGE = 50;
 /** The maximum number of entries that one filtered page scans, in batches of 1,000. */
@@ -91,11 +91,17 @@ function filters({ key, text, refused }) {
   );
 }
 
+/** Formats an API key's ID as code. In a proportional font, an ID with many wide letters doesn't fit on a phone. */
+function withKeyId(text) {
+  const [, id, name] = /^key_id (\S+)(?: (.+))?$/.exec(text) ?? [];
+  return id ? ['key_id ', code(id), name && [' ', named(name)]] : named(text);
+}
+
 /** The target of a call, with a link if it is one session or one user. */
 function target(text) {
   const [, kind, id] = (can('sessions:read') && /^(session_id|user_id) (\S+)$/.exec(text)) || [];
   if (kind === 'session_id') return h('a', { href: href('session', id) }, h('code', {}, id));
-  return kind === 'user_id' ? ['User ', userLink(id)] : named(text);
+  return kind === 'user_id' ? ['User ', userLink(id)] : withKeyId(text);
 }
 
 const row = (entry) => [

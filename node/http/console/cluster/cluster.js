@@ -3,7 +3,7 @@
 import { get, isOutage } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { h } from '../parts/dom.js';
-import { ago, amount, count, number, prose, sentence, when } from '../parts/format.js';
+import { ago, count, interval, number, prose, sentence, when } from '../parts/format.js';
 import { firstCheck, health } from '../requests/health.js';
 import { sign } from '../parts/icons.js';
 import { badge, code, facts, folded, heading, named, opens, quiet, section, shortId, table } from '../parts/parts.js';
@@ -80,7 +80,7 @@ function replication({ matched_index: matched, lag_ms: lag, clock_offset_ms: off
 function backup({ every_seconds: every, last_at: last, failed_at: failed, failure }) {
   return [
     last ? ago(last) : 'None',
-    h('small', {}, every ? `every ${amount(every, 'seconds')}` : 'no schedule'),
+    h('small', {}, every ? `every ${interval(every)}` : 'no schedule'),
     failed && h('small', { class: failed > (last ?? '') ? 'error' : null }, 'Failed ', ago(failed), `: ${failure}`),
   ];
 }

@@ -45,6 +45,9 @@ export function amount(value, kind) {
   return count(value / size, unit);
 }
 
+/** An interval as it reads after "every": "day", "30 days". */
+export const interval = (seconds) => amount(seconds, 'seconds').replace(/^1 /, '');
+
 /** A duration, rounded to its largest unit: "3 minutes". */
 export function duration(seconds) {
   const [unit, size] = UNITS.seconds.find(([, size]) => seconds >= size * 0.995) ?? UNITS.seconds.at(-1);

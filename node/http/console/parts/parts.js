@@ -38,7 +38,7 @@ export const empty = (title, ...text) =>
   h('div', { class: 'card empty' }, h('strong', {}, title), text.length > 0 && h('p', {}, text));
 
 /** The message of an error. Screen readers read it aloud. */
-export const problem = (failure) => h('p', { class: 'problem', role: 'alert' }, sentence(failure.message));
+export const problem = (failure) => h('p', { class: 'problem', role: 'alert' }, withCode(failure.message));
 
 /** A long ID on one line. If it doesn't fit, it is truncated with "…" and shown in full on hover. */
 export const shortId = (text) => h('code', { class: 'cut', title: text }, text);
