@@ -45,6 +45,8 @@ pub struct ArchiveStatus {
     pub until: Option<Timestamp>,
     /// Whether files are missing, so that a restore would fail until the next base.
     pub has_gap: bool,
+    /// How many gaps this process has found, including those that it has repaired.
+    pub gaps_found: u64,
     /// Whether this node is the writer.
     pub is_writer: bool,
 }
@@ -73,6 +75,11 @@ impl Progress {
         if Some(index) >= self.archived {
             (self.archived, self.status.until) = (Some(index), Some(until));
         }
+    }
+
+    fn note_gap(&mut self, has_gap: bool) {
+        self.status.gaps_found += u64::from(has_gap && !self.status.has_gap);
+        self.status.has_gap = has_gap;
     }
 
     /// The time that a file which extends the archive may claim, or `None` if this node must not
@@ -277,9 +284,17 @@ impl Archiver {
         let newest = files.iter().filter(|file| file.is_base()).max();
         let reached = newest.map(|base| chain(&files, base.index).1);
         let has_gap = reached < archived.max(files.iter().map(|file| file.index).max());
-        self.progress().status.has_gap = has_gap;
-        if has_gap || base.is_none_or(|base| !files.contains(&base) || is_outgrown(base, &sizes)) {
+        self.progress().note_gap(has_gap);
+        let is_missing = |own: ArchiveFile| newest.is_none_or(|newest| newest.index < own.index);
+        if has_gap
+            || base.is_none_or(is_missing)
+            || newest.is_some_and(|base| is_outgrown(*base, &sizes))
+        {
             base = self.write_base(&files, now_ms)?;
+        } else if base.is_some_and(|own| !files.contains(&own)) {
+            // Another writer has created a newer base and pruned the archive.
+            self.progress().checked_ms = Some(now_ms);
+            return Ok(());
         }
         if let Some(base) = base {
             // The previous base is kept in case the new one gets damaged.
@@ -323,10 +338,12 @@ impl Archiver {
         };
         if !existing.contains(&base) || verify().ok() != Some(self.archive.protection()) {
             let rows = frozen.rows().map(|(key, value)| (key, Some(value)));
-            self.archive.write_rows(base, until, &digest, rows)?;
-            if let Err(error) = verify() {
-                if !error.is_io() {
-                    self.archive.remove(&base.name())?;
+            let written = self.archive.write_rows(base, until, &digest, rows);
+            if let Err(error) = written.and_then(|()| verify()) {
+                // Each retry has a new name, so unverified bases would pile up. If the deletion
+                // fails too, pruning removes the file later.
+                if !existing.contains(&base) {
+                    let _ = self.archive.remove(&base.name());
                 }
                 return Err(error);
             }

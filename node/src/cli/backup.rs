@@ -111,24 +111,32 @@ fn delete(
     let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let (cluster, inventory) = (source.choose(Some(id))?, &source.inventory);
-    let has_alternative = inventory
-        .clusters
-        .iter()
-        .any(|other| other.id != id && !other.backups.is_empty());
+    let has_alternative = source.alternatives(id).next().is_some();
     if !has_alternative || inventory.current().is_some_and(|current| current.id == id) {
         return Err(CliError::Refused(format!(
-            "a restore still depends on the files of cluster {id}, so nothing was deleted. Wait until its successor has a full backup in {}",
+            "a restore still depends on the files of cluster {id}, so nothing was deleted. You can delete them only after a cluster that replaces it has created a full backup in {}",
             path.display()
         )));
     }
-    source.require_stopped(console, id)?;
-    if !is_confirmed {
-        let question = format!(
-            "{}This permanently deletes all backups of cluster {id}.",
-            source.table()
-        );
-        ask::confirm(console, &question)?;
+    let mut question = format!(
+        "{}This permanently deletes all backups of cluster {id}, including revocations that only that cluster recorded.",
+        source.table()
+    );
+    if source.may_be_only_copy(cluster) {
+        question += " They may be the only copy of your data, because no successor can be restored from here with this cluster secret.";
+        if is_confirmed {
+            return Err(CliError::Refused(format!(
+                "nothing was deleted:\n{question} To continue, omit --yes and confirm at the prompt"
+            )));
+        }
     }
+    source.confirm_while_stopped(console, id, |console| {
+        if is_confirmed {
+            Ok(())
+        } else {
+            ask::confirm(console, &question)
+        }
+    })?;
     Ok(source.destination.delete(cluster)?)
 }
 

@@ -5,9 +5,12 @@ use super::args::PassphraseArgs;
 use super::error::CliError;
 use super::terminal::meter::Meter;
 use super::terminal::show::{self, clean};
+use curfew_archive::Gaps;
 use curfew_backup::{Backup, BackupError, Protection};
 use curfew_model::domain::ClusterId;
-use curfew_server::boot::{BackupFiles, Destination, Inventory, StoredCluster, read_backup};
+use curfew_server::boot::{
+    BackupFiles, Destination, Inventory, RestorePoint, StoredCluster, read_backup,
+};
 use curfew_server::config::NodeSecrets;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -67,15 +70,54 @@ impl<'a> BackupSource<'a> {
         })
     }
 
-    /// Fails if the cluster is still writing to the destination. Takes up to 15 seconds.
-    pub(super) fn require_stopped(
+    /// Asks for confirmation with `confirm`, and fails if the cluster writes to the destination
+    /// before or during that prompt. Takes up to 15 seconds.
+    pub(super) fn confirm_while_stopped<T>(
         &self,
         console: &mut Console<'_>,
         id: ClusterId,
-    ) -> Result<(), CliError> {
+        confirm: impl FnOnce(&mut Console<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
         console.note(&format!(
             "checking that cluster {id} has stopped, which takes up to 15 seconds"
         ));
+        self.require_stopped(id)?;
+        if self.choose(Some(id))?.archived_at.is_none() {
+            warn(
+                console,
+                &[format!(
+                    "cluster {id} has no archive, so it may be running without writing here. Make sure that it has stopped"
+                )],
+            );
+        }
+        let confirmed = confirm(console)?;
+        self.require_stopped(id).map(|()| confirmed)
+    }
+
+    /// Whether deleting this cluster could destroy the only copy of the real data. That is ruled
+    /// out by an intact backup of a related cluster, or of one with at least as many sessions.
+    pub(super) fn may_be_only_copy(&self, cluster: &StoredCluster) -> bool {
+        let sessions = self.summarize(cluster).sessions.unwrap_or(u64::MAX);
+        !self.alternatives(cluster.id).any(|other| {
+            let restorable = match other.archived_at {
+                None => self.count_in_backup(other),
+                Some(_) => RestorePoint::from_archive(&self.destination, other, Gaps::Refuse)
+                    .ok()
+                    .map(|point| point.state.active_sessions()),
+            };
+            restorable.is_some_and(|count| count >= sessions || other.is_related_to(cluster))
+        })
+    }
+
+    /// The other clusters that have a full backup.
+    pub(super) fn alternatives(&self, id: ClusterId) -> impl Iterator<Item = &StoredCluster> {
+        self.inventory
+            .clusters
+            .iter()
+            .filter(move |other| other.id != id && !other.backups.is_empty())
+    }
+
+    fn require_stopped(&self, id: ClusterId) -> Result<(), CliError> {
         if self.destination.is_running(&self.inventory, id)? {
             return Err(CliError::Refused(format!(
                 "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first",
@@ -151,24 +193,25 @@ impl<'a> BackupSource<'a> {
         )
     }
 
+    /// The number of active sessions in the newest full backup, if it is intact and decryptable.
+    fn count_in_backup(&self, cluster: &StoredCluster) -> Option<u64> {
+        let (_, path) = cluster.backups.first()?;
+        let backup = open(&self.destination.files, path).ok()?;
+        let state = read_backup(self.secrets, path, backup, None).ok()?;
+        Some(state.active_sessions())
+    }
+
     fn summarize(&self, cluster: &StoredCluster) -> ClusterSummary {
         let head = cluster.head.as_ref();
-        let count_in_backup = || {
-            let (_, path) = cluster.backups.first()?;
-            let backup = open(&self.destination.files, path).ok()?;
-            Some(
-                read_backup(self.secrets, path, backup, None)
-                    .ok()?
-                    .active_sessions(),
-            )
-        };
         let parent = head.and_then(|head| head.lineage.0.iter().nth_back(1));
         let successor = self.destination.archive(cluster.id).replaced_by();
         ClusterSummary {
             cluster: cluster.id.to_string(),
             first_backup_at: cluster.first_at.to_string(),
             last_write_at: cluster.latest.at.to_string(),
-            sessions: head.map(|head| head.sessions).or_else(count_in_backup),
+            sessions: head
+                .map(|head| head.sessions)
+                .or_else(|| self.count_in_backup(cluster)),
             full_backups: cluster.backups.len(),
             has_archive: cluster.archived_at.is_some(),
             restored_from: parent.map(|(id, _)| id.to_string()),

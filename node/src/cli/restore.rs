@@ -56,30 +56,35 @@ fn run_as_owner(
     let files = BackupFiles::new(config.backup.s3());
     let (point, source) = load(console, args, &files, &found)?;
     let (old, at) = (point.position.cluster, point.at);
-    let fence = match (args.replace, &source) {
-        (false, _) => None,
+    warn(console, &point.warnings);
+    let decide = |console: &mut Console<'_>| {
+        if args.accept_resurrection {
+            Ok(KeptState::Everything)
+        } else if source.is_some() || args.revocations.is_some() {
+            confirm(console, &point, args.yes || args.drill)
+        } else {
+            Ok(KeptState::Nothing)
+        }
+    };
+    let (kept, fence) = match (args.replace, &source) {
+        (false, _) => (decide(console)?, None),
         (true, Some(source)) => {
-            source.require_stopped(console, old)?;
-            Some((
+            let fence = (
                 source.destination.archive(old),
                 source.choose(Some(old))?.latest.clone(),
-            ))
+            );
+            (
+                source.confirm_while_stopped(console, old, decide)?,
+                Some(fence),
+            )
         }
         (true, None) => {
             let why = "--replace needs the backup destination: restore from the directory or bucket, or pass it to --revocations";
             return Err(CliError::Usage(why.to_owned()));
         }
     };
-    warn(console, &point.warnings);
-    let kept = if args.accept_resurrection {
-        KeptState::Everything
-    } else if source.is_some() || args.revocations.is_some() {
-        confirm(console, &point, args.yes || args.drill)?
-    } else {
-        KeptState::Nothing
-    };
     let prepare = |data_dir: &Path| {
-        if let Some(file) = &args.secret_file {
+        if let (Some(file), None) = (&args.secret_file, &config.cluster.secret_file) {
             files::replace(
                 &data_dir.join(CLUSTER_SECRET_FILE),
                 &fs::read(file)?,
@@ -119,7 +124,7 @@ fn run_as_owner(
         ));
     }
     console.note(&format!(
-        "{}\nthen other machines can join: `curfew cluster invite`",
+        "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers",
         next_start(&flags)
     ));
     Ok(())
@@ -167,6 +172,16 @@ fn load_latest(
     secrets: &NodeSecrets,
 ) -> Result<RestorePoint, CliError> {
     let cluster = source.choose(args.cluster)?;
+    if args.cluster.is_none()
+        && !args.drill
+        && let Ok(Some(successor)) = source.destination.archive(cluster.id).replaced_by()
+    {
+        return Err(CliError::Refused(format!(
+            "cluster {0} was already replaced by cluster {successor}, which has no backups here. Restore from that \
+             cluster's destination. If it has none, pass --cluster {0}, which undoes all of its changes",
+            cluster.id
+        )));
+    }
     // `--revocations` always applies to a full backup.
     if cluster.archived_at.is_some() && args.revocations.is_none() {
         let gaps = if args.accept_resurrection {
@@ -229,7 +244,9 @@ fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError
     refuse_secret_in_variable()?;
     let own = config.node.data_dir.join(CLUSTER_SECRET_FILE);
     let other = match &config.cluster.secret_file {
-        Some(named) => Some(named.display().to_string()),
+        Some(named) => {
+            (fs::read(named).ok() != fs::read(file).ok()).then(|| named.display().to_string())
+        }
         None => (own.exists() && fs::read(&own).ok() != fs::read(file).ok())
             .then(|| own.display().to_string()),
     };

@@ -446,6 +446,7 @@ fn writer_repairs_a_gap_and_keeps_two_bases() {
         world.settle(committed);
     }
     assert_eq!(world.paths(".base").len(), 2);
+    assert_eq!(world.nodes[0].archiver.status().gaps_found, 3);
     world.storage.files().stored.clear();
     world.settle(40);
 }

@@ -53,15 +53,11 @@ impl Backups<'_> {
             .members
             .iter()
             .flat_map(|member| self.archive(member, has_details));
-        self.foreign()
-            .into_iter()
-            .chain(failed)
-            .chain(late)
-            .chain(archives)
-            .collect()
+        failed.chain(late).chain(archives).collect()
     }
 
-    fn foreign(&self) -> Option<Finding> {
+    /// The backups of other clusters in any member's destination.
+    pub(super) fn foreign(&self) -> Option<Finding> {
         let reports = self
             .members
             .iter()
@@ -72,7 +68,7 @@ impl Backups<'_> {
             Check::BackupOfOtherCluster
                 .found(
                     format!("The backup destination contains another cluster's backups: {}", ids.join(", ")),
-                    "If this cluster started on empty disks after data loss, your sessions and API keys are in those backups.",
+                    "A restore would not know which cluster to use. If this cluster is unexpectedly empty, your data may be in those backups.",
                 )
                 .in_short("Another cluster's backups")
                 .step("Compare the clusters with `curfew backup list DESTINATION`.")

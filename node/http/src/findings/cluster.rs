@@ -47,6 +47,8 @@ impl CheckedCluster<'_> {
             findings.push(self.has_stopped(why));
             return findings;
         }
+        // While a second cluster is running, restoring or deleting its backups is not the remedy.
+        let foreign_backups = self.backups().foreign().filter(|_| findings.is_empty());
         findings.extend(self.availability().into_iter().flatten());
         findings.extend(self.all_disks_full());
         findings.extend(self.last_places_for_logins.map(few_places));
@@ -65,6 +67,7 @@ impl CheckedCluster<'_> {
                 );
             }
         }
+        findings.extend(foreign_backups);
         findings.extend(self.backups().troubles(self.has_details));
         findings.extend(self.upgrade_unfinished());
         findings.extend(self.leader_change_too_slow());
@@ -119,9 +122,17 @@ impl CheckedCluster<'_> {
         let (which, remedy) = report
             .split_once(". ")
             .unwrap_or((report, "Stop the old cluster"));
-        let effect = "A session that is revoked in one cluster stays active in the other.";
-        let finding =
-            Check::OtherClusterRuns.found(format!("Two clusters are running: {which}"), effect);
+        let (title, effect) = match self.stopped {
+            Some(_) => (
+                "This node has stopped serving",
+                "Applications must use the new cluster.",
+            ),
+            None => (
+                "Two clusters are running",
+                "A session that is revoked in one cluster stays active in the other.",
+            ),
+        };
+        let finding = Check::OtherClusterRuns.found(format!("{title}: {which}"), effect);
         Some(finding.in_short("Two clusters").step(format!("{remedy}.")))
     }
 

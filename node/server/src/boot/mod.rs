@@ -97,7 +97,7 @@ pub struct Node {
     actors: Actors,
     listeners: Listeners,
     backups: BackupTasks,
-    _runtimes: [OwnRuntime; 2],
+    runtimes: [OwnRuntime; 2],
     addresses: ListenAddresses,
     data_dir: DataDir,
     resumed: bool,
@@ -251,7 +251,7 @@ impl Node {
             actors,
             listeners,
             backups,
-            _runtimes: [raft, handshakes],
+            runtimes: [raft, handshakes],
             addresses,
             data_dir,
             resumed,
@@ -312,7 +312,9 @@ impl Node {
         silence_raft();
         let stopped =
             wait::timeout(Duration::from_secs(STOP_SECONDS), self.cluster.shutdown()).await;
-        self.backups.flush().await;
+        // The current runtime would wait for a hanging upload before the process exits.
+        let [raft, _] = &self.runtimes;
+        let _ = raft.spawn(self.backups.flush()).await;
         stopped.unwrap_or_else(|_| {
             Err(format!(
                 "Raft and the store did not stop within {STOP_SECONDS} s"

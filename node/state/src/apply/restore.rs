@@ -149,7 +149,11 @@ impl State {
                 self.end_later(rev, at);
             }
         }
-        for (id, expires_at) in other.early_ends_after(fork).into_iter().flatten() {
+        let Some(early_ends) = other.early_ends_after(fork) else {
+            // Some logouts that only changed a value or a TTL are no longer on record.
+            return self.end_stored(fork.saturating_add(1), at);
+        };
+        for (id, expires_at) in early_ends {
             self.end_early(&id, expires_at, at);
         }
     }

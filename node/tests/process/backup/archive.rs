@@ -134,6 +134,8 @@ fn restore_refuses_a_gap_and_the_node_repairs_it() {
     );
 
     let old = destination.start("old", "7");
+    old.node
+        .wait_for_stderr("files were missing from the archive");
     wait_until("the node has written a new base", || {
         files(&archive, "base").len() > 1
     });
@@ -283,4 +285,28 @@ fn lag_is_found_and_leaves_no_gap() {
         ),
         (None, 1)
     );
+}
+
+#[test]
+fn hanging_destination_blocks_neither_requests_nor_shutdown() {
+    let destination = Destination::new();
+    let old = destination.start("old", "7");
+    // Opening a named pipe blocks forever, like a file on an unresponsive network file system.
+    let pipe = destination.archive(&cluster_id(&old)).join("head.1.part");
+    wait_until("the pipe exists", || {
+        std::process::Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    });
+    let admin = ApiClient::admin(&old.node);
+    wait_until("the archive lags", || {
+        admin.metric("curfew_backup_lag_seconds") > Some(7.0)
+    });
+    old.root().start("ada");
+    revoke(&old.root(), "ada");
+    assert!(old.node.terminate().success());
+    old.node
+        .wait_for_stderr("could not archive its last changes");
 }

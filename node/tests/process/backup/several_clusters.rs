@@ -64,6 +64,16 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     );
     destination.restore("third", &["--yes", "--cluster", "00000001"], false);
     destination.restore("third", &["--yes", "--cluster", &new_id], true);
+
+    // A successor that cannot be restored is no substitute for the old cluster's backups.
+    let mut damaged = files(&destination.archive(&new_id), "base");
+    damaged.extend(files(&destination.backups, "backup"));
+    for file in damaged {
+        let bytes = fs::read(&file).unwrap();
+        fs::write(file, &bytes[..bytes.len() - 1]).unwrap();
+    }
+    let output = destination.manage("delete", &["--cluster", &old_id, "--yes"], false);
+    assert!(output.contains("only copy of your data"), "{output}");
 }
 
 #[test]
@@ -92,6 +102,7 @@ fn empty_cluster_is_reported_and_never_chosen() {
             .contains(&old_id)
     );
     assert!(delete(&empty_id, false).contains("is still writing"));
+    assert!(delete(&old_id, false).contains("only copy of your data"));
     drop(empty);
 
     assert!(
@@ -132,6 +143,11 @@ fn marker_fences_the_old_cluster_until_it_is_deleted() {
     assert!(!marker.exists());
     drop(old);
     destination.restore("new", &["--yes", "--replace"], true);
+    assert!(
+        destination
+            .restore("again", &["--yes"], false)
+            .contains("was already replaced")
+    );
 
     let assert_fenced = |node: OperatedNode| {
         wait_for_other_cluster(&node, "this");

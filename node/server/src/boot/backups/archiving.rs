@@ -104,7 +104,12 @@ impl Archiving {
         loop {
             self.round_finished.notified().await;
             let started_ms = self.now_ms();
+            let gaps_before = self.archiver.status().gaps_found;
             let result = self.call(Archiver::maintain).await;
+            let status = self.archiver.status();
+            if status.gaps_found > gaps_before {
+                tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive; find out what deleted them");
+            }
             self.report(Task::Bases, result.clone());
             if result.is_err() {
                 let pause_ms = BASE_PAUSE_FACTOR * (self.now_ms() - started_ms);

@@ -14,6 +14,24 @@ pub(super) async fn run_blocking<T: Send + 'static>(
         .map_err(|error| error.to_string())
 }
 
+/// Omits the middle of a long reason, because the path comes first and the cause comes last.
 pub(super) fn shorten(reason: &str) -> String {
-    reason.chars().take(FAILURE_MAX).collect()
+    let mut characters: Vec<char> = reason.chars().collect();
+    if characters.len() > FAILURE_MAX {
+        let middle = FAILURE_MAX / 2..characters.len() - FAILURE_MAX / 2;
+        characters.splice(middle, " ... ".chars());
+    }
+    characters.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_reason_keeps_its_path_and_cause() {
+        let short = shorten(&format!("s3://backups {} 507", "é".repeat(999)));
+        assert!(short.starts_with("s3://backups") && short.ends_with("507"));
+        assert_eq!(short.chars().count(), FAILURE_MAX + 5);
+    }
 }

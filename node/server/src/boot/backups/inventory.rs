@@ -70,6 +70,14 @@ impl StoredCluster {
         Lineage(ancestors.chain([(self.id, self.index)]).collect())
     }
 
+    /// Whether this cluster shares history with `other`, or may have been restored from it.
+    #[must_use]
+    pub fn is_related_to(&self, other: &Self) -> bool {
+        let lineage = self.lineage();
+        lineage.fork_with(&other.lineage()).is_some()
+            || lineage.may_descend_from(other.id, other.index)
+    }
+
     /// Whether this cluster was restored from `other`, which has written nothing since.
     fn supersedes(&self, other: &Self) -> bool {
         self.lineage().may_descend_from(other.id, other.index) && other.latest.at <= self.first_at

@@ -70,7 +70,7 @@ impl BackupTasks {
     }
 
     /// Archives the last changes before the process exits.
-    pub(in crate::boot) async fn flush(&self) {
+    pub(in crate::boot) async fn flush(self) {
         if let Some(archiving) = self.0.get() {
             archiving.flush().await;
         }

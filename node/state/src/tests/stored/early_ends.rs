@@ -165,3 +165,22 @@ fn earlier_level_has_no_row_for_an_early_end() {
     world.expire_in(&session, SECOND);
     assert_eq!(world.early_ends(), []);
 }
+
+#[test]
+fn older_state_loses_its_stored_sessions_if_early_ends_were_dropped() {
+    let mut world = World::newest();
+    let session = world.save_for(1, "ada", ONE_DAY);
+    world.save_for(2, "bob", ONE_DAY);
+    let older = world.state.clone();
+    let kept = |world: &World| {
+        let mut restored = older.clone();
+        restored.retain_valid_in(&world.state);
+        restored.count_active_at(world.now)
+    };
+    world.put_unreadable(2);
+    assert_eq!(kept(&world), 1);
+    for nth in 0..EARLY_ENDS_MAX as u64 {
+        world.expire_in(&session, (20 - nth) * HOUR);
+    }
+    assert_eq!(kept(&world), 0);
+}
