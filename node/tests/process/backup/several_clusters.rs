@@ -65,7 +65,7 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     destination.restore("third", &["--yes", "--cluster", "00000001"], false);
     destination.restore("third", &["--yes", "--cluster", &new_id], true);
 
-    // A successor that cannot be restored is no substitute for the old cluster's backups.
+    // The old backups are still needed if the successor cannot be restored.
     let mut damaged = files(&destination.archive(&new_id), "base");
     damaged.extend(files(&destination.backups, "backup"));
     for file in damaged {
