@@ -120,7 +120,7 @@ fn run_as_owner(
         ));
     } else {
         console.note(&format!(
-            "warning: the old cluster {old} is not fenced, because --replace was not specified. Make sure that its nodes cannot start again"
+            "the old cluster {old} is not fenced by this restore, because --replace was not specified. Make sure that its nodes cannot start again"
         ));
     }
     console.note(&format!(

@@ -1,6 +1,7 @@
 //! Three nodes archive their changes to a shared directory.
 
 use cluster_tests::client::ReadLevel;
+use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{holds_for, wait_for, wait_until};
 use cluster_tests::load;
@@ -107,9 +108,12 @@ fn loss_of_one_writer_leaves_no_gap() {
     others(partitioned)
         .into_iter()
         .for_each(|id| cluster.kill(id));
-    let lags = || cluster.metric(partitioned, "curfew_backup_lag_seconds") > 10.0;
-    wait_for("the partitioned node lags", || lags().then_some(()));
-    holds_for("it claims no later time", Duration::from_secs(5), lags);
+    // The window is long enough for the partitioned node to become the writer.
+    let killed_us = now_us();
+    holds_for("it claims no later time", Duration::from_secs(15), || {
+        let elapsed_seconds = (now_us() - killed_us) as f64 / 1e6;
+        cluster.metric(partitioned, "curfew_backup_lag_seconds") > elapsed_seconds - 1.0
+    });
 }
 
 #[test]

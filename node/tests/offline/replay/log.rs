@@ -422,6 +422,14 @@ impl Scribe {
                 .entries
                 .iter()
                 .filter_map(|it| it.request.as_ref())
+                // These commands never have an idempotency key, and a node generates new session
+                // IDs for each of them.
+                .filter(|request| {
+                    !matches!(
+                        request.command,
+                        Command::Transaction(_) | Command::MoveKeys(_)
+                    )
+                })
                 .collect();
             let command = pick.get(&sent).command.clone();
             let index = self.state.last_applied();
