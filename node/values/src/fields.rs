@@ -231,6 +231,13 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
+    /// Whether a value satisfies a condition. Redis hashes store `0` and `false` as strings.
+    pub(crate) fn is_truthy(&self, value: Value) -> bool {
+        let is_zero = matches!(value, Value::Integer(0) | Value::Unsigned(0));
+        let is_false = matches!(value, Value::Text(b"0" | b"false" | b"False"));
+        !(is_zero || is_false || self.is_blank(value))
+    }
+
     pub(crate) fn scan(&self) -> &'n Scan<'n> {
         self.scan
     }

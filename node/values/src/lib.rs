@@ -45,6 +45,8 @@ pub struct Inspected {
     pub user: Option<String>,
     /// Whether the value was understood. Only such a value has a user.
     pub reading: Reading,
+    /// Whether Spring Security or Symfony restored the login from a remember-me cookie.
+    pub is_remembered: bool,
 }
 
 /// Whether a value was understood.
@@ -84,6 +86,7 @@ pub enum Writer {
 /// matches each field whose name begins with `login_admin_`.
 ///
 /// A path continues in a field that is itself serialized: `vars.user_id`, `sessionAttr:user.id`.
+/// `currentUser if loginOk` applies only if `loginOk` is present and truthy.
 pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
     inspect_in(value, &Scan::new(key, paths))
 }
@@ -100,6 +103,7 @@ fn inspect_in(value: &[u8], scan: &Scan) -> Inspected {
         writer: Writer::Unknown,
         user: None,
         reading,
+        is_remembered: false,
     };
     if value.is_empty() {
         return without_user(Reading::Read);
@@ -166,7 +170,7 @@ fn decode<T>(value: &[u8], scan: &Scan, then: impl Fn(Format, Fields) -> T) -> O
         return formats::hash::read(value, scan).map(|it| then(Format::Hash, it));
     }
     if let Some(content) = packing::beaker_content(value, scan) {
-        return formats::read(&content, scan).map(|(_, it)| then(Format::Beaker, it));
+        return formats::read(&content, scan).map(|(_, it)| then(Format::PickledText, it));
     }
     let then = |(format, fields): (Format, Fields)| then(format, fields);
     let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(then);

@@ -100,14 +100,21 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             .any(|it| it.as_bytes() == name)
 }
 
-/// A name can have dots of its own, so `a.b.c` also has the names `a.b` and `b.c`.
+/// A name can have dots of its own, so `a.b.c` also has the names `a.b` and `b.c`. Spaces
+/// separate a field from its condition.
 pub(crate) fn is_in_path(name: &[u8], path: &str) -> bool {
     let mut rest = path.as_bytes();
-    while !matches!(rest.strip_prefix(name), Some([] | [b'.', ..])) {
-        let Some(dot) = rest.iter().position(|byte| *byte == b'.') else {
+    while !matches!(rest.strip_prefix(name), Some([] | [b'.' | b' ', ..])) {
+        let Some(dot) = rest.iter().position(|byte| matches!(byte, b'.' | b' ')) else {
             return false;
         };
         rest = &rest[dot + 1..];
     }
     true
+}
+
+/// Returns the position of a word in a key, ignoring case.
+pub(crate) fn find_word(key: &[u8], word: &str) -> Option<usize> {
+    let mut parts = key.windows(word.len());
+    parts.position(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }

@@ -20,6 +20,8 @@ pub(crate) fn unpack<'a>(value: &'a [u8], scan: &Scan) -> Cow<'a, [u8]> {
 
 fn unpacked<'a>(value: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     match value {
+        // Flask-Caching puts `!` before a pickle.
+        [b'!', 0x80, 2..=5, ..] => Some(Cow::Borrowed(&value[1..])),
         [b'x', ..] => inflate(value, scan),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => compression::zstandard(value, scan).map(Cow::Owned),
         [0x1f, 0x8b, 8, rest @ ..] => compression::gzip(rest, scan).map(Cow::Owned),

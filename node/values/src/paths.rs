@@ -1,4 +1,5 @@
-//! The syntax of a path: `[KEYPREFIX*=]NAME[.NAME]...`. A name can end in `*`.
+//! The syntax of a path: `[KEYPREFIX*=]NAME[.NAME]...[ if NAME[.NAME]...]`. A name can end in `*`,
+//! and any name but the last can be just `*`.
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ pub enum PathError {
     NotVisibleAscii,
     /// A dot is at the start, at the end, or after another dot.
     EmptyName,
-    /// A `*` is a whole name, or inside a name or a key prefix.
+    /// A `*` is the entire last name, or inside a name or a key prefix.
     MisplacedStar,
     /// An `=` does not follow the `*` of a key prefix.
     MisplacedEquals,
@@ -48,11 +49,11 @@ impl fmt::Display for PathError {
             Self::TooLong => "the path has more than 255 bytes; shorten a long name with `*`",
             Self::NotVisibleAscii => {
                 "the path has a space or a character that is not visible ASCII; remove it, or end \
-                 the name with `*` before it"
+                 the name with `*` before it; to add a condition, write `FIELD if OTHER_FIELD`"
             }
             Self::EmptyName => "the path has an empty name; put each dot between two names",
             Self::MisplacedStar => {
-                "the path has a `*` that replaces a whole name or is inside one; put it after a \
+                "the path has a `*` that replaces the last name or is inside a name; put it after a \
                  name prefix, as in `login_admin_*`, or a key prefix, as in `admin:*=account.id`"
             }
             Self::MisplacedEquals => {
@@ -79,17 +80,37 @@ impl std::error::Error for PathError {}
 
 /// Refuses a path that can never match, or that is surely a mistake.
 pub fn check_path(path: &str) -> Result<(), PathError> {
+    match split_condition(path) {
+        _ if path.len() > PATH_MAX_BYTES => Err(PathError::TooLong),
+        (field, None) => check_field(field),
+        (_, Some(condition)) if condition.contains('=') => Err(PathError::MisplacedEquals),
+        (field, Some(condition)) if [split(field).1, condition].contains(&"$") => {
+            Err(PathError::SessionVariable)
+        }
+        (field, Some(condition)) => check_field(field).and(check_field(condition)),
+    }
+}
+
+/// Splits `currentUser if loginOk` into the field and its condition.
+pub(crate) fn split_condition(path: &str) -> (&str, Option<&str>) {
+    let parts = path.split_once(' ');
+    let parts = parts.and_then(|(field, rest)| Some((field, Some(rest.strip_prefix("if ")?))));
+    parts.unwrap_or((path, None))
+}
+
+fn check_field(path: &str) -> Result<(), PathError> {
     use PathError::*;
     let (key_prefix, names) = split(path);
     let any_name = |is_wrong: fn(&str) -> bool| names.split('.').any(is_wrong);
     let has_variable = SESSION_VARIABLES.iter().any(|it| names.starts_with(it));
     let is_foreign =
         names.contains(['[', ']', '"', '\'']) || names.contains("->") || names.starts_with('/');
-    let has_inner_star = |it: &str| it == "*" || it.strip_suffix('*').unwrap_or(it).contains('*');
+    let has_inner_star = |it: &str| it.strip_suffix('*').unwrap_or(it).contains('*');
+    // Such a path could select any field, including a secret.
+    let ends_in_star = names.rsplit('.').next() == Some("*");
     let is_late_index = |it: &str| it.parse::<i64>().is_ok_and(|it| !(0..3).contains(&it));
     let checks = [
         (names.is_empty(), Empty),
-        (path.len() > PATH_MAX_BYTES, TooLong),
         (
             !path.bytes().all(|it| it.is_ascii_graphic()),
             NotVisibleAscii,
@@ -100,7 +121,7 @@ pub fn check_path(path: &str) -> Result<(), PathError> {
         (names.contains('='), MisplacedEquals),
         (any_name(str::is_empty), EmptyName),
         (
-            key_prefix.contains('*') || any_name(has_inner_star),
+            key_prefix.contains('*') || any_name(has_inner_star) || ends_in_star,
             MisplacedStar,
         ),
         (any_name(is_late_index), ListIndex),
@@ -118,7 +139,9 @@ pub(crate) fn for_key<'n>(key: &[u8], path: &'n str) -> Option<&'n str> {
 
 /// What a `*` can follow. A name can have dots of its own, so `a.b*` has `a.b` and `b`.
 pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
-    let parts = path.split_inclusive("*.");
+    let (field, condition) = split_condition(path);
+    let paths = [field].into_iter().chain(condition);
+    let parts = paths.flat_map(|path| path.split_inclusive("*."));
     let parts = parts.filter_map(|it| it.strip_suffix("*.").or(it.strip_suffix('*')));
     parts.flat_map(|part| {
         let ends = part.match_indices('.').map(|(at, _)| &part[at + 1..]);

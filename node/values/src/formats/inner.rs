@@ -59,7 +59,7 @@ fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn read_pickle<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
-    Some((Value::Group(ROOT), pickle::read(text, scan)?))
+    pickle::read(text, scan).filter(|(root, _)| *root == Value::Group(ROOT))
 }
 
 /// Jackson writes `["java.lang.Long", 7]` for a value that has no place for `@class`.

@@ -1,6 +1,7 @@
 //! The formats in which frameworks store sessions. Each module parses one format and rejects a
 //! value that is damaged, too short, or too long.
 
+mod cache;
 mod gob;
 pub(crate) mod hash;
 mod igbinary;
@@ -13,14 +14,14 @@ mod msgpack;
 pub(crate) mod php;
 mod pickle;
 
-use crate::fields::Fields;
+use crate::fields::{Fields, ROOT, Value};
 use crate::scan::Scan;
 
 /// The format of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Format {
-    /// Pickle or JSON inside a pickled text.
-    Beaker,
+    /// A cached string, number, list, or object. It has no fields.
+    CacheEntry,
     /// Go.
     Gob,
     /// A Redis hash.
@@ -35,6 +36,8 @@ pub(crate) enum Format {
     PhpInText,
     /// Python.
     Pickle,
+    /// Pickle or JSON inside a pickled string, as Beaker and CTFd write it.
+    PickledText,
 }
 
 /// Finds the fields that matter. `None` if the value is damaged or in no known format.
@@ -44,13 +47,17 @@ pub(crate) fn read<'a, 'n>(
 ) -> Option<(Format, Fields<'a, 'n>)> {
     let format = Format::detect(value);
     let fields = match format {
-        Format::Beaker | Format::Hash => None,
+        _ if cache::is_number(scan.key, value) => return cache::read(Value::Other, scan),
+        Format::CacheEntry | Format::Hash | Format::PickledText => None,
         Format::Gob => gob::read(value, scan),
         Format::Json => json::read(value, scan),
         Format::Marshal => marshal::read(value, scan),
         Format::Msgpack => msgpack::read(value, scan),
         Format::Php | Format::PhpInText => return read_php(value, scan),
-        Format::Pickle => pickle::read(value, scan),
+        Format::Pickle => match pickle::read(value, scan)? {
+            (Value::Group(ROOT), fields) => Some(fields),
+            (other, _) => return cache::read(other, scan),
+        },
     };
     Some((format, fields?))
 }

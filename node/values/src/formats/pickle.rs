@@ -7,7 +7,11 @@ use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::reader::{Reader, signed};
 use crate::scan::Scan;
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
+/// Returns the outermost value. The fields belong to it only if it is the group `ROOT`.
+pub(super) fn read<'a, 'n>(
+    value: &'a [u8],
+    scan: &'n Scan<'n>,
+) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut machine = PickleMachine {
         reader: Reader::new(value),
         fields: Fields::new(scan),
@@ -16,9 +20,8 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
         next: ROOT,
     };
     while machine.step()? {}
-    // The session is the first dictionary, and the only result.
-    let is_session = machine.stack == [Some(Value::Group(ROOT))];
-    (is_session && machine.reader.is_empty()).then_some(machine.fields)
+    let root = machine.pop()?;
+    (machine.stack.is_empty() && machine.reader.is_empty()).then_some((root, machine.fields))
 }
 
 struct PickleMachine<'a, 'n> {

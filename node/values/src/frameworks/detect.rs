@@ -40,7 +40,7 @@ pub(super) enum Framework {
     Starlette,
     Symfony,
     Yii,
-    /// Beaker, and other hashes than those of Spring. Only a path finds their user.
+    /// Beaker, CTFd, and hashes other than Spring's. Only a path finds their user.
     WithoutLogin,
     Other,
 }
@@ -72,7 +72,7 @@ impl Framework {
             Format::Gob if gitea::is_login(fields) => Self::Gitea,
             Format::Gob => Self::Other,
             Format::Hash if SPRING_MARKS.iter().any(|it| fields.has(ROOT, it)) => Self::Spring,
-            Format::Beaker | Format::Hash => Self::WithoutLogin,
+            Format::CacheEntry | Format::PickledText | Format::Hash => Self::WithoutLogin,
             Format::Json | Format::Msgpack | Format::Pickle => detect_by_start(format, fields)
                 .or_else(|| detect_by_mark(fields))
                 .or_else(|| (format == Format::Json).then(|| detect_json(fields))?)
@@ -85,7 +85,9 @@ impl Framework {
 pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
     match format {
         Format::Php | Format::PhpInText => fields.begins_with(ROOT, "_token"),
-        Format::Beaker | Format::Gob | Format::Hash | Format::Marshal => true,
+        Format::CacheEntry | Format::PickledText | Format::Gob | Format::Hash | Format::Marshal => {
+            true
+        }
         Format::Json | Format::Msgpack | Format::Pickle => {
             detect_by_start(format, fields).is_some()
         }
@@ -97,7 +99,9 @@ pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
     let has = |name| fields.has(fields.top(), name);
     let is_open = !has_framework_start(format, fields);
     let rows = match format {
-        Format::Beaker | Format::Gob | Format::Hash | Format::Marshal => vec![],
+        Format::CacheEntry | Format::PickledText | Format::Gob | Format::Hash | Format::Marshal => {
+            vec![]
+        }
         Format::Php | Format::PhpInText => vec![
             (
                 has("_token") || has("_flash") || format == Format::PhpInText,

@@ -21,6 +21,14 @@ impl Lookup {
         user_id(value).map_or(Self::Unreadable, Self::Found)
     }
 
+    /// Finds an empty string if the value is truthy.
+    pub(super) fn flag(fields: &Fields, value: Value) -> Self {
+        match fields.is_truthy(value) {
+            true => Self::Found(String::new()),
+            false => Self::Absent,
+        }
+    }
+
     pub(super) fn id_at(fields: &Fields, group: GroupId, name: &str) -> Self {
         (fields.get(group, name)).map_or(Self::Absent, |value| Self::id(fields, value))
     }

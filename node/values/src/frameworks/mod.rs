@@ -35,10 +35,16 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
         Lookup::Absent if fields.is_incomplete() => Reading::Unreadable,
         _ => Reading::Read,
     };
+    let is_remembered = match (&user, framework) {
+        (Lookup::Found(_), Framework::Spring) => spring::is_remembered(&fields),
+        (Lookup::Found(_), Framework::Symfony) => php::is_remembered(&fields),
+        _ => false,
+    };
     Inspected {
         writer: writer(framework, format, &fields),
         user: user.found(),
         reading,
+        is_remembered,
     }
 }
 

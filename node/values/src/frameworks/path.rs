@@ -6,6 +6,7 @@ use super::lookup::Lookup;
 use super::php::{SYMFONY_PREFIX, is_token, read_token};
 use crate::fields::{Fields, GroupId, Value};
 use crate::formats::inner::{self, InnerError};
+use crate::paths::split_condition;
 
 /// Reads the value at the end of a path.
 type ReadLeaf = fn(&Fields, Value) -> Lookup;
@@ -15,9 +16,16 @@ pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Looku
     Lookup::first(starts.iter().flat_map(|&start| {
         let scan = fields.scan();
         scan.paths.iter().enumerate().map(move |(at, path)| {
-            let mut walk = PathWalk::new(fields, read, 0);
-            walk.is_guess = at + scan.guessed_paths >= scan.paths.len();
-            walk.in_group(start, path)
+            let follow = |path, read| {
+                let mut walk = PathWalk::new(fields, read, 0);
+                walk.is_guess = at + scan.guessed_paths >= scan.paths.len();
+                walk.in_group(start, path)
+            };
+            let (path, condition) = split_condition(path);
+            match condition.map(|condition| follow(condition, Lookup::flag as ReadLeaf)) {
+                None | Some(Lookup::Found(_)) => follow(path, read),
+                Some(unmet) => unmet,
+            }
         })
     }))
 }

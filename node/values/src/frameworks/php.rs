@@ -43,6 +43,17 @@ pub(super) fn symfony_user(fields: &Fields) -> Lookup {
     })
 }
 
+/// Whether Symfony restored a login from a remember-me cookie.
+pub(super) fn is_remembered(fields: &Fields) -> bool {
+    const START: &[u8] =
+        br#"O:68:"Symfony\Component\Security\Core\Authentication\Token\RememberMeToken":"#;
+    let attributes = fields.group(fields.top(), "_sf2_attributes");
+    attributes.is_some_and(|attributes| {
+        let mut logins = fields.between(attributes, SYMFONY_PREFIX, "");
+        logins.any(|(_, login)| matches!(login, Value::Text(token) if token.starts_with(START)))
+    })
+}
+
 /// Whether Symfony keeps a login under this name.
 pub(crate) fn is_firewall(name: &str) -> bool {
     name.starts_with(SYMFONY_PREFIX)

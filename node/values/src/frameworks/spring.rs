@@ -12,6 +12,24 @@ pub(super) fn user(fields: &Fields) -> Lookup {
     }
 }
 
+/// Whether the login was restored from a remember-me cookie.
+pub(super) fn is_remembered(fields: &Fields) -> bool {
+    const TOKEN: &str = ".RememberMeAuthenticationToken";
+    let find_token = |fields: &Fields, context: Value| {
+        Lookup::inside(Some(context), |context| {
+            let token = fields.group(context, "authentication");
+            let token = token.filter(|token| is_of_class(fields, *token, TOKEN));
+            token.map_or(Lookup::Absent, |_| Lookup::Found(String::new()))
+        })
+    };
+    // The search only avoids parsing every other login twice.
+    let context = fields.get(ROOT, SPRING_CONTEXT);
+    let bytes = context.and_then(Value::stored_bytes).unwrap_or_default();
+    let mut parts = bytes.windows(TOKEN.len());
+    parts.any(|part| part == TOKEN.as_bytes())
+        && (in_attribute(fields, SPRING_CONTEXT, find_token).found()).is_some()
+}
+
 fn in_attribute(fields: &Fields, name: &str, look: fn(&Fields, Value) -> Lookup) -> Lookup {
     let Some(attribute) = fields.get(ROOT, name).filter(|it| !fields.is_blank(*it)) else {
         return Lookup::Absent;

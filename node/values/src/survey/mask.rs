@@ -15,7 +15,12 @@ pub(super) fn mask(name: &str) -> String {
 }
 
 fn mask_word(name: &str) -> String {
-    if is_identifier(name) {
+    // The acronyms in `authUserID` and `phpCAS` would count as too many capitals.
+    let stem = name.trim_end_matches("ID").trim_end_matches("CAS");
+    if is_identifier(name)
+        || name.len() <= NAME_MAX_BYTES && is_identifier(stem)
+        || usual::is_login_flag(name)
+    {
         return name.to_owned();
     }
     let is_hash = |it: &str| it.len() >= 16 && it.bytes().all(|it| it.is_ascii_hexdigit());

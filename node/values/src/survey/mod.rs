@@ -1,11 +1,13 @@
 //! Counts the field names and key patterns across many sessions, and proposes settings. The result
 //! contains no session data.
 
+mod candidates;
 mod mask;
 mod pattern;
 mod plain;
 mod scope;
 mod shapes;
+mod users;
 mod usual;
 mod walk;
 mod words;
@@ -17,9 +19,10 @@ use scope::Scope;
 pub use shapes::KeyShape;
 use shapes::{Sampled, Shape};
 
+use crate::formats::Format;
 use crate::names::is_framework_name;
 use crate::scan::Scan;
-use crate::{check_path, decode, inspect, text_at};
+use crate::{check_path, decode, inspect};
 
 const SHOWN_SHAPES_MAX: usize = 50;
 const COUNTED_PATHS_MAX: usize = 10_000;
@@ -33,7 +36,8 @@ pub fn id_token_paths(value: &[u8]) -> Vec<String> {
     let paths = sightings.into_iter().flat_map(|it| it.paths);
     let tokens = paths.filter(|(_, it)| it.may_be_id_token);
     let texts = tokens.map(|(path, _)| path.join("."));
-    let valid = texts.filter(|it| check_path(it).is_ok());
+    let valid =
+        texts.filter(|path| check_path(path).is_ok() && !path.split('.').any(|name| name == "*"));
     valid.take(PROPOSED_PATHS_MAX).collect()
 }
 
@@ -56,7 +60,7 @@ pub struct Surveyed {
     pub unreadable: u64,
     /// At most 200 fields, the most frequent first.
     pub fields: Vec<SurveyedField>,
-    /// Whether a bound left fields out.
+    /// Whether fields were omitted, because of a limit or because their names may be data.
     pub has_more_fields: bool,
     /// The proposed user paths. This is also empty if the framework's built-in rule already finds
     /// these users. If keys with other patterns exist, a path includes the session key prefix:
@@ -79,7 +83,7 @@ pub struct Surveyed {
 /// A field that has no named fields of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyedField {
-    /// A name that can be data is `*`, or a safe beginning and `*`.
+    /// A valid setting. A name that may be data is replaced with `*`, or a safe prefix and `*`.
     pub path: String,
     /// The number of sessions with this field. With a `*` in the path, it can be too high.
     pub sessions: u64,
@@ -90,11 +94,7 @@ pub struct SurveyedField {
 struct FieldCounts {
     present: u64,
     leaf: u64,
-    user: u64,
-    /// The field has an id, and the framework's login has none.
-    missed_user: u64,
-    /// The framework's login has no id, and this field is the best one that has.
-    best_user: u64,
+    declared: u64,
     browser: u64,
     address: u64,
 }
@@ -102,9 +102,12 @@ struct FieldCounts {
 impl Survey {
     /// Counts one key, and the fields of its value.
     pub fn add(&mut self, key: &[u8], value: &[u8], has_lifetime: bool) {
-        let mut users = self.count_fields(key, value);
-        users.sort_by_cached_key(|(path, _)| usual::user_rank(path));
-        let (user_paths, ids): (Vec<_>, Vec<_>) = users.into_iter().unzip();
+        let mut scan = Scan::all_fields();
+        scan.key = key;
+        let seen = decode(value, &scan, walk::walk).flatten();
+        let candidates = seen.as_ref().map(|seen| candidates::find(key, value, seen));
+        let candidates = candidates.unwrap_or_default();
+        let best = candidates.iter().find(|field| field.may_be_login());
         let inspected = inspect(key, value, &[]);
         self.sampled.push(Sampled {
             key: key.to_vec(),
@@ -113,10 +116,19 @@ impl Survey {
             writer: inspected.writer,
             reading: inspected.reading,
             has_login: inspected.user.is_some(),
-            is_of_openidc: user_paths.iter().any(|it| *it == [usual::OPENIDC_USER]),
-            user: inspected.user.or(ids.into_iter().next()),
-            user_paths,
+            is_of_openidc: candidates
+                .iter()
+                .any(|field| field.path == usual::OPENIDC_USER),
+            is_cache_entry: seen
+                .as_ref()
+                .is_some_and(|seen| seen.format == Format::CacheEntry),
+            user: inspected.user.or(best.map(|field| field.id.clone())),
+            candidates,
         });
+        match seen {
+            Some(seen) => self.count_fields(seen),
+            None => self.unreadable += 1,
+        }
     }
 
     /// Lists the fields and the shapes, and proposes settings.
@@ -126,14 +138,15 @@ impl Survey {
         let shown = shapes.len().min(SHOWN_SHAPES_MAX);
         let plain = plain::propose(&shapes, shown);
         let scope = Scope::new(&shapes, &plain.is_plain);
-        scope.sessions().for_each(|it| self.count_users(it));
-        let users = self.propose_users();
+        let users = users::propose(scope.sessions());
         let users = users
             .iter()
             .flat_map(|it| scope.restrict(it, PROPOSED_PATHS_MAX));
         let mut fields = self.shown_fields();
-        let has_more_fields = self.has_more_fields || fields.len() > SHOWN_PATHS_MAX;
+        let field_count = fields.len();
+        fields.retain(|field| check_path(&field.path).is_ok());
         fields.truncate(SHOWN_PATHS_MAX);
+        let has_more_fields = self.has_more_fields || fields.len() < field_count;
         Surveyed {
             sessions: sampled.len() as u64,
             unreadable: self.unreadable,
@@ -149,44 +162,19 @@ impl Survey {
         }
     }
 
-    /// Returns the paths that look like a user, each with its id.
-    fn count_fields(&mut self, key: &[u8], value: &[u8]) -> Vec<(Vec<String>, String)> {
-        let mut users = Vec::new();
-        let Some(sightings) = decode(value, &Scan::all_fields(), walk::walk).flatten() else {
-            self.unreadable += 1;
-            return users;
-        };
-        let has = |path: &[&str]| sightings.paths.keys().any(|it| it == path);
-        if key.starts_with(b"s:") && has(&["idc", "sub"]) {
-            let path = vec![usual::OPENIDC_USER.to_owned()];
-            users.extend(text_at(key, value, &path).map(|id| (path, id)));
-        }
-        // In the records of oidc-provider, `uid` stands for the session.
-        let has_own_uid = has(&["jti"]) && has(&["kind"]);
+    fn count_fields(&mut self, sightings: walk::Sightings) {
         self.has_more_fields |= sightings.has_more;
         for (path, sighting) in sightings.paths {
-            let user = sighting.user.filter(|_| !(has_own_uid && path == ["uid"]));
-            users.extend(user.map(|id| (path.clone(), id)));
             if self.paths.len() >= COUNTED_PATHS_MAX && !self.paths.contains_key(&path) {
                 self.has_more_fields = true;
                 continue;
             }
             let counts = self.paths.entry(path).or_default();
             counts.present += 1;
+            counts.declared += u64::from(sighting.is_declared);
             counts.leaf += u64::from(sighting.is_leaf);
             counts.browser += u64::from(sighting.is_browser);
             counts.address += u64::from(sighting.is_address);
-        }
-        users
-    }
-
-    fn count_users(&mut self, session: &Sampled) {
-        for (place, path) in session.user_paths.iter().enumerate() {
-            if let Some(counts) = self.paths.get_mut(path) {
-                counts.user += 1;
-                counts.missed_user += u64::from(!session.has_login);
-                counts.best_user += u64::from(!session.has_login && place == 0);
-            }
         }
     }
 
@@ -217,7 +205,9 @@ impl Survey {
             let (own, parent) = (self.present(&path[..=depth]), self.present(&path[..depth]));
             let is_common = own >= 2 && own * 10 >= parent;
             let is_known = is_framework_name(name.as_bytes()) || usual::is_usual(name);
-            if depth == 0 || is_common || is_known {
+            let is_declared =
+                (self.paths.get(&path[..=depth])).is_some_and(|field| field.declared == own);
+            if depth == 0 || is_declared || is_common || is_known {
                 name
             } else {
                 "*"
@@ -226,47 +216,12 @@ impl Survey {
         names.collect::<Vec<&str>>().join(".")
     }
 
-    /// The paths with a count above 0 that can be shown whole, and that are valid settings.
-    fn candidates(
-        &self,
-        count: fn(&FieldCounts) -> u64,
-    ) -> impl Iterator<Item = (&[String], &FieldCounts)> {
-        let paths = self.paths.iter().map(|(path, it)| (path.as_slice(), it));
-        paths.filter(move |(path, counts)| {
-            count(counts) > 0 && {
-                let shown = self.shown(path);
-                !shown.contains('*') && check_path(&shown).is_ok()
-            }
-        })
-    }
-
+    /// Considers only the paths that are valid settings and have no masked names.
     fn most_frequent(&self, count: fn(&FieldCounts) -> u64) -> Option<String> {
-        let candidates = self.candidates(count);
-        let (path, _) = candidates.min_by_key(|(path, it)| (Reverse(count(it)), path.len()))?;
-        Some(path.join("."))
-    }
-
-    /// The usual path first, then those that other sessions have in its place.
-    fn propose_users(&self) -> Vec<String> {
-        let Some(first) = self.propose_user() else {
-            return Vec::new();
-        };
-        let others = (self.candidates(|it| it.best_user))
-            .filter(|(path, _)| usual::user_rank(path).is_some_and(|(is_name, _)| !is_name))
-            .map(|(path, _)| path.join("."))
-            .filter(|path| *path != first);
-        let others: Vec<_> = others.take(PROPOSED_PATHS_MAX - 1).collect();
-        [vec![first], others].concat()
-    }
-
-    fn propose_user(&self) -> Option<String> {
-        let candidates = || self.candidates(|it| it.user);
-        let most = candidates().map(|(_, it)| it.user).max()?;
-        let (path, counts) = candidates().min_by_key(|(path, counts)| {
-            let is_rare = counts.user * 2 < most;
-            usual::user_rank(path).map(|(is_name, place)| (is_name, is_rare, place))
-        })?;
-        // A field can stay after a logout, so a few missed sessions do not justify a setting.
-        (counts.missed_user * 2 >= counts.user).then(|| path.join("."))
+        let paths = self.paths.iter().filter(|(_, counts)| count(counts) > 0);
+        let paths =
+            paths.map(|(path, counts)| (Reverse(count(counts)), path.len(), self.shown(path)));
+        let valid = paths.filter(|(.., path)| !path.contains('*') && check_path(path).is_ok());
+        valid.min().map(|(.., path)| path)
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::mask;
 use super::words::{Meaning, meaning};
+use crate::names::find_word;
 
 const SEPARATORS: &[u8] = b":.-_/{}";
 
@@ -79,7 +80,7 @@ impl<'k> OwnWords<'k> {
                 pattern.pop();
             } else {
                 pattern += &String::from_utf8_lossy(&part[..known]);
-                pattern += if is_whole { "" } else { "*" };
+                pattern += &mask_rest(&part[known..]);
             }
             pattern += if parts.peek().is_some() { ":" } else { "" };
         }
@@ -108,6 +109,19 @@ impl<'k> OwnWords<'k> {
             }
         }
         known
+    }
+}
+
+/// Masks everything but the word `session`, which may be joined directly to a prefix or an ID.
+fn mask_rest(rest: &[u8]) -> String {
+    const WORD: &str = "session";
+    match find_word(rest, WORD).filter(|_| !rest.contains(&b'@')) {
+        Some(at) => {
+            let word = String::from_utf8_lossy(&rest[at..at + WORD.len()]);
+            format!("{}{word}*", if at == 0 { "" } else { "*" })
+        }
+        None if rest.is_empty() => String::new(),
+        None => "*".to_owned(),
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
                     .any(|base| it.pattern.starts_with(&format!("{base}{AUTH_JS_LINKS}")))
                 && (is_named_plain(it)
                     || bases.iter().any(|base| is_auth_js_record(it, base))
-                    || has_logins && is_permanent_record(it))
+                    || has_logins && (is_permanent_record(it) || is_cache(it)))
     });
     let is_plain: Vec<_> = is_plain.collect();
 
@@ -134,8 +134,19 @@ fn has_logins(shape: &Shape) -> bool {
 }
 
 fn is_permanent_record(shape: &Shape) -> bool {
-    let can_log_in = |it: &Meaning| matches!(it, Meaning::Session | Meaning::Credential);
     shape.subject() == Some(Meaning::Record)
-        && !shape.meanings.iter().any(can_log_in)
+        && !is_named_as_login(shape)
         && !shape.any(|it| it.has_lifetime)
+}
+
+fn is_cache(shape: &Shape) -> bool {
+    shape.any(|key| key.is_cache_entry)
+        && !shape.pattern.starts_with('*')
+        && !is_named_as_login(shape)
+        && !shape.any(|key| key.candidates.iter().any(|field| !field.rank.is_guess))
+}
+
+fn is_named_as_login(shape: &Shape) -> bool {
+    let mut words = shape.meanings.iter();
+    words.any(|word| matches!(word, Meaning::Session | Meaning::Credential))
 }

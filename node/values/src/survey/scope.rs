@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::pattern;
 use super::shapes::{Sampled, Shape};
+use super::users::UserProposal;
 use crate::{Writer, check_path};
 
 /// The keys of a survey, as sessions and others.
@@ -30,7 +31,7 @@ impl<'s> Scope<'s> {
             |it| has_users(it) && !it.any(|it| !it.has_lifetime),
         ];
         let is_session: fn(&Shape) -> bool = if kinds.len() == 1 {
-            |_| true
+            |shape| !shape.any(|key| key.is_cache_entry)
         } else if open().any(Shape::has_sessions) {
             |it| it.has_sessions()
         } else {
@@ -54,11 +55,13 @@ impl<'s> Scope<'s> {
     }
 
     /// The settings that apply a path only to sessions. Empty if no key prefix can do that.
-    pub(super) fn restrict(&self, path: &str, settings_max: usize) -> Vec<String> {
-        if self.others.is_empty() {
+    pub(super) fn restrict(&self, user: &UserProposal, settings_max: usize) -> Vec<String> {
+        let path = &user.setting;
+        // Records that are stored later may also have a field with a name as common as `id`.
+        if self.others.is_empty() && user.path != "id" {
             return vec![path.to_owned()];
         }
-        let has_path = |it: &Sampled| it.user_paths.iter().any(|it| it.join(".") == path);
+        let has_path = |it: &Sampled| it.candidates.iter().any(|field| field.path == user.path);
         let shapes = self.sessions.iter().filter(|it| it.any(has_path));
         let prefixes: BTreeSet<_> = shapes.map(|it| pattern::prefix(&it.pattern)).collect();
         let others = self.others.iter().flat_map(|it| &it.keys);

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::candidates::UserCandidate;
 use super::pattern::{self, OwnWords};
 use super::words::Meaning;
 use crate::{Reading, Writer};
@@ -37,7 +38,8 @@ pub(super) struct Sampled {
     /// The user of the framework's login, or else of the best field.
     pub(super) user: Option<String>,
     /// The fields that look like a user, the best first.
-    pub(super) user_paths: Vec<Vec<String>>,
+    pub(super) candidates: Vec<UserCandidate>,
+    pub(super) is_cache_entry: bool,
 }
 
 impl Sampled {

@@ -2,23 +2,47 @@
 //!
 //! The names in these lists are lowercase, with `_`, `-`, and `.` removed.
 
+use std::iter::successors;
 use std::net::IpAddr;
 
+use super::words::{Meaning, meaning};
 use crate::fields::Value;
 use crate::names::SPRING_ATTRIBUTE;
 
-/// What can come before the path of a user.
-const QUALIFIERS: &str = "auth authenticated current logged loggedin passport session";
+/// Words that can come before the path of a user.
+const QUALIFIERS: &str = "admin auth authenticated current local logged loggedin login oidc \
+    passport sess session signedin";
 
 /// The path of the user object in a login of Spring Security.
 const SPRING_PRINCIPAL: &str = "springsecuritycontextauthenticationprincipal";
 
 /// Whole paths, the best first. So no field inside a form or a flash message fits.
 const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk usersub sub \
-    accountid memberid customerid identityid authid loginid adminid user account member";
+    accountid memberid customerid identityid authid loginid adminid staffid personid loggedinas \
+    glpiid aiohttpsecurity user account member";
 /// MediaWiki's `metadata.userId` is 0 for each visitor, so only its name will do.
-const USER_NAMES: &str = "userusername userlogin useremail username accountusername accountemail \
-    metadatausername";
+const USER_NAMES: &str = "userusername userlocalusername userlogin useremail username accountusername accountemail \
+    metadatausername dollogin ipamusername";
+
+/// Other paths consist of an object, any number of its parts, and a field: `userInfo.claims.sub`.
+const OBJECTS: &str = "user account auth authentication identity logindetails principal";
+const PARTS: &str =
+    "*attributes attributes claims credentials data details info local profile storage";
+const ID_FIELDS: &str = "userid uid id uuid guid pk sub homeaccountid";
+const NAME_FIELDS: &str = "username login loginname edupersonprincipalname email mail";
+
+/// Names that identify a user only alongside a login flag, because forms also use them.
+const VAGUE_NAMES: &str = "login loginname loginusername email name";
+const LOGIN_FLAGS: &str = "loginok loggedin isloggedin logged islogged islogin authenticated \
+    isauthenticated isauth signedin issignedin userloggedin userisloggedin isuserloggedin";
+
+/// Prefixes that indicate an unfinished login or someone other than the logged-in user.
+const OTHER_USERS: &str = "ab analytics anon anonymous attempted basket cart challenge chat \
+    checkout confirm contact db default edit error errors failed filter forgot from ftp ga get \
+    guest has impersonated invite invited is last mfa new oauth original params partial pending \
+    pre prev previous query referrer reg register registration remember remembered request reset \
+    saved search selected show signup smtp sort target temp tfa tmp to totp track tracking twofa \
+    unverified verify view viewed visitor webauthn wizard";
 
 /// The user field of mod_auth_openidc. The name is not distinctive, so it is recognized only
 /// alongside a login's claims.
@@ -31,26 +55,99 @@ const ADDRESSES: &str = "ip ipaddr ipaddress addr address clientip remoteip user
 /// Groups with what a visitor typed.
 const FORMS: &str = "form formdata flash flashes old oldinput input";
 
-const OTHERS: &str = "id name email role roles path secure maxage";
+const OTHERS: &str = "id name email role roles path secure maxage login";
 
-/// Whether the path has a name instead of an id, and its place in the list. Lower is better.
-pub(super) fn user_rank(path: &[String]) -> Option<(bool, usize)> {
-    if path == [OPENIDC_USER] {
-        return Some((true, 0));
-    }
-    let whole = plain(&path.concat());
-    let whole = match whole.strip_prefix(SPRING_PRINCIPAL) {
-        // A string principal may be anonymous or may have been typed into a form.
-        Some("") => return None,
-        Some(member) => format!("user{member}"),
-        None => whole,
+/// How well the names in a path fit a user. Lower is better.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UserRank {
+    pub(super) needs_flag: bool,
+    /// The path has an unknown prefix, as in `pwg_uid`, or is as vague as `id`.
+    pub(super) is_guess: bool,
+    /// The field is a name or an email address, which is less stable than an ID.
+    pub(super) is_name: bool,
+    place: usize,
+}
+
+pub(super) fn user_rank(path: &[String]) -> Option<UserRank> {
+    let joined = path.join(".");
+    let joined = joined.strip_suffix(".0").unwrap_or(&joined);
+    let whole = plain(joined);
+    let guess = |rank| UserRank {
+        is_guess: true,
+        ..rank
     };
-    let rests = (QUALIFIERS.split(' ')).filter_map(|it| whole.strip_prefix(it));
-    let ranks = rests.chain([whole.as_str()]).filter_map(|rest| {
-        let id = place(USER_IDS, rest).map(|it| (false, it));
-        id.or_else(|| place(USER_NAMES, rest).map(|it| (true, it)))
+    match (
+        whole.strip_prefix(SPRING_PRINCIPAL),
+        place(VAGUE_NAMES, &whole),
+    ) {
+        // A string principal may be anonymous or may have been typed into a form.
+        (Some(""), _) => None,
+        (Some(field), _) => known_rank(&format!("user{field}")),
+        (_, Some(place)) => Some(guess(UserRank {
+            needs_flag: true,
+            place,
+            ..UserRank::default()
+        })),
+        _ if joined == "id" => Some(guess(UserRank::default())),
+        _ => known_rank(&whole).or_else(|| known_rank(&without_prefix(joined)?).map(guess)),
+    }
+}
+
+fn known_rank(whole: &str) -> Option<UserRank> {
+    let rank = |ids, names, text, offset: usize| {
+        let id = place(ids, text);
+        let place = offset + id.or_else(|| place(names, text))?;
+        Some(UserRank {
+            is_name: id.is_none(),
+            place,
+            ..UserRank::default()
+        })
+    };
+    let ranks = after_any(QUALIFIERS, whole).flat_map(|rest| {
+        let fields = after_one(OBJECTS, rest).flat_map(|rest| after_any(PARTS, rest));
+        let ranks = fields.filter_map(|field| rank(ID_FIELDS, NAME_FIELDS, field, USER_IDS.len()));
+        ranks.chain(rank(USER_IDS, USER_NAMES, rest, 0))
     });
     ranks.min()
+}
+
+/// Removes the first word of a path, if that word could be the name of the application.
+fn without_prefix(path: &str) -> Option<String> {
+    let path = path
+        .trim_start_matches(SPRING_ATTRIBUTE)
+        .trim_start_matches('_');
+    let end = (path.find(['_', '-', '.'])).or_else(|| path.find(char::is_uppercase))?;
+    let (prefix, rest) = (plain(&path[..end]), plain(&path[end..]));
+    let starts = if prefix == "*" {
+        "auth"
+    } else {
+        "user uid auth current logged sess"
+    };
+    let is_other = FORMS.split(' ').any(|word| prefix.ends_with(word))
+        || place(OTHER_USERS, &prefix).is_some()
+        || path[..end].contains(char::is_uppercase)
+            && after_one(OTHER_USERS, &prefix).next().is_some()
+        || matches!(
+            meaning(prefix.as_bytes()),
+            Some(Meaning::Record | Meaning::OneTime)
+        );
+    (!is_other && after_one(starts, &rest).next().is_some()).then_some(rest)
+}
+
+/// The remainder of the text after each listed word that it starts with.
+fn after_one<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t str> {
+    list.split(' ').filter_map(|word| text.strip_prefix(word))
+}
+
+/// The text itself, and its remainder after each further listed word.
+fn after_any<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t str> {
+    successors(Some(text), move |rest| {
+        after_one(list, rest).min_by_key(|rest| rest.len())
+    })
+}
+
+pub(super) fn is_login_flag(name: &str) -> bool {
+    place(LOGIN_FLAGS, &plain(name)).is_some()
 }
 
 pub(super) fn is_browser(path: &[String], value: Value) -> bool {
@@ -81,7 +178,7 @@ pub(super) fn may_be_id_token(path: &[String], value: Value) -> bool {
 /// Whether a name is too common to be data.
 pub(super) fn is_usual(name: &str) -> bool {
     let name = plain(name);
-    let lists = [USER_IDS, USER_NAMES, ADDRESSES, OTHERS];
+    let lists = [USER_IDS, USER_NAMES, LOGIN_FLAGS, ADDRESSES, OTHERS];
     is_browser_name(&name) || lists.iter().any(|it| place(it, &name).is_some())
 }
 

@@ -15,7 +15,10 @@ const FIELDS_PER_VALUE_MAX: usize = 2000;
 #[derive(Default)]
 pub(super) struct Sighting {
     pub(super) is_leaf: bool,
-    pub(super) user: Option<String>,
+    /// Whether the name belongs to a PHP class, which means that it is not data.
+    pub(super) is_declared: bool,
+    pub(super) is_truthy: bool,
+    pub(super) user_rank: Option<usual::UserRank>,
     pub(super) is_browser: bool,
     pub(super) is_address: bool,
     pub(super) may_be_id_token: bool,
@@ -26,6 +29,7 @@ pub(super) struct Sightings {
     pub(super) paths: BTreeMap<Vec<String>, Sighting>,
     /// Whether a bound left some out.
     pub(super) has_more: bool,
+    pub(super) format: Format,
     fields_left: usize,
 }
 
@@ -37,6 +41,7 @@ pub(super) fn walk(format: Format, mut fields: Fields) -> Option<Sightings> {
     let mut sightings = Sightings {
         paths: BTreeMap::new(),
         has_more: false,
+        format,
         fields_left: FIELDS_PER_VALUE_MAX,
     };
     sightings.add_layer(&fields, data, Vec::new(), 0);
@@ -51,18 +56,24 @@ impl Sightings {
         let mut groups = VecDeque::from([(path, start)]);
         let (mut texts, mut seen) = (Vec::new(), BTreeSet::new());
         while let Some((parent, group)) = groups.pop_front() {
+            let mut is_declared = false;
             for (number, (name, value)) in fields.between(group, "", "").enumerate() {
                 if self.fields_left == 0 || number == FIELDS_PER_GROUP_MAX {
                     self.has_more = true;
                     break;
                 }
                 self.fields_left -= 1;
-                // A private field of PHP is also kept under its short name.
+                // Private PHP properties sort first, and are also kept under their short names.
+                is_declared |= name.starts_with('\0');
                 if name.starts_with('\0') || name == java::CLASS {
                     continue;
                 }
-                let path = [&parent[..], &[mask::mask(name)]].concat();
-                self.paths.entry(path.clone()).or_default();
+                // SimpleSAMLphp stores a login under the name of its authentication source.
+                let is_source = parent == ["authData"]
+                    && matches!(value, Value::Group(source) if fields.has(source, "Attributes"));
+                let shown = mask::mask(if is_source { "*" } else { name });
+                let path = [&parent[..], &[shown]].concat();
+                self.paths.entry(path.clone()).or_default().is_declared |= is_declared;
                 let can_continue = path.len() < DEPTH_MAX;
                 // Many fields can share one text. A path in a login of Symfony has rules of its own.
                 let mut is_new_text = || {
@@ -78,7 +89,7 @@ impl Sightings {
                     _ if can_continue && layer < inner::LAYERS_MAX && is_new_text() => {
                         texts.push((path, value));
                     }
-                    _ => self.add_leaf(&path, value),
+                    _ => self.add_leaf(fields, &path, value),
                 }
             }
         }
@@ -87,22 +98,31 @@ impl Sightings {
                 Value::Group(group) if has_names(inner, group) => {
                     self.add_layer(inner, group, path.clone(), layer + 1);
                 }
-                root => self.add_leaf(&path, root),
+                root => self.add_leaf(inner, &path, root),
             });
             if read.is_err() {
-                self.add_leaf(&path, text);
+                self.add_leaf(fields, &path, text);
             }
         }
     }
 
-    fn add_leaf(&mut self, path: &[String], value: Value) {
-        let rank = usual::user_rank(path).filter(|_| path != [usual::OPENIDC_USER]);
-        let user = rank.and_then(|_| frameworks::user_id(value));
+    fn add_leaf(&mut self, fields: &Fields, path: &[String], value: Value) {
+        // SAML and LDAP attributes are lists, even if they have a single item.
+        if let Value::Group(list) = value
+            && path.len() < DEPTH_MAX
+            && let Some(item) = fields.get(list, "0").filter(|_| !fields.has(list, "1"))
+            && !matches!(item, Value::Group(_))
+        {
+            let path = [path, &["0".to_owned()]].concat();
+            self.paths.entry(path.clone()).or_default();
+            return self.add_leaf(fields, &path, item);
+        }
         if let Some(sighting) = self.paths.get_mut(path) {
             *sighting = Sighting {
                 is_leaf: true,
-                // Some applications give each visitor the id 0.
-                user: user.filter(|id| id != "0"),
+                is_declared: sighting.is_declared,
+                is_truthy: fields.is_truthy(value),
+                user_rank: usual::user_rank(path).filter(|_| frameworks::user_id(value).is_some()),
                 is_browser: usual::is_browser(path, value),
                 is_address: usual::is_address(path, value),
                 may_be_id_token: usual::may_be_id_token(path, value),

@@ -1,6 +1,7 @@
 //! Words that programmers commonly use in keys. Any other word may be data, such as a username.
 
-const SESSIONS: &str = "sess session sessions sid phpsessid ticket tickets";
+const SESSIONS: &str =
+    "sess session sessions sid phpsessid mwsession simplesamlphpsession ticket tickets";
 
 /// What can be a credential, like a session.
 const CREDENTIALS: &str = "access accesstoken auth grant login logins oauth oauth2 oidc refresh refreshtoken remember sso token tokens";
@@ -26,7 +27,7 @@ const FILLERS: &str = "cache cached data db id key keys storage store";
 const OTHERS: &str = "active api app application authjs basket beaker before better by cart carts code \
     connect contrib csrf database dev development device django express fastapi fastify flask forgejo gitea \
     interaction invite ip job jobs keyv koa laravel next nextauth password php phpredis prod production proxy queue \
-    rack rails redis reset revoked scs sf spring staging state symfony task tasks test uid unstorage \
+    rack rails redis reset revoked scs sf simplesamlphp spring staging state symfony task tasks test uid unstorage \
     v1 v2 verify web";
 
 /// What a word says about the keys that have it.

@@ -188,3 +188,16 @@ fn login_after_a_flush_has_its_user() {
     let typed = format!(r#"a:2:{{{LARAVEL_LOGIN}s:6:"_flash";s:1:"x";}}"#);
     assert_eq!(user_in(typed.as_bytes(), &[]), None);
 }
+
+#[test]
+fn symfony_login_can_be_remembered() {
+    let class = r"Symfony\Component\Security\Core\Authentication\Token\RememberMeToken";
+    let token = format!(
+        "O:{}:\"{class}\":3:{{i:0;N;i:1;N;i:2;a:1:{{i:0;i:7;}}}}",
+        class.len()
+    );
+    let start = br#"_sf2_attributes|a:1:{s:14:"_security_main";"#;
+    let value = [start, &php_text(token.as_bytes())[..], b"}"].concat();
+    assert!(inspect_with(&value, &[]).is_remembered);
+    assert!(!inspect_with(&sample("symfony"), &[]).is_remembered);
+}

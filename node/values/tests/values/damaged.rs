@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn no_path_panics(path in "([a*=.0é]|passport|user){0,8}") {
+    fn no_path_panics(path in "([a*=.0é]|passport|user| if ){0,8}") {
         let _ = check_path(&path);
         user_in(&sample("express-guide"), &[&path]);
     }
@@ -171,6 +171,7 @@ const STARTS: &[&[u8]] = &[
     b"\x04\x08",
     b"\x0d\x7f\x04\x01\x02\xff\x80\0\x01\x10\x01\x10\0\0",
     b"\x80\x04",
+    b"!\x80\x05",
     b"\x82",
     b"\x1f\x8b\x08\0",
     b"\x04\x22\x4d\x18\x40",

@@ -5,6 +5,7 @@ mod damaged;
 mod encode;
 mod hidden;
 mod paths;
+mod proposals;
 mod readings;
 mod samples;
 mod shapes;

@@ -1,9 +1,9 @@
 //! Path syntax, and the strings that paths select.
 
 use curfew_values::PathError::*;
-use curfew_values::{check_path, text_at};
+use curfew_values::{Reading, check_path, text_at};
 
-use super::{sample, user_in};
+use super::{inspect_with, sample, user_in};
 
 #[test]
 fn key_prefix_limits_a_path() {
@@ -58,6 +58,12 @@ fn mistaken_paths_are_refused() {
         ("a*=", Empty),
         (&"a".repeat(256), TooLong),
         ("a b", NotVisibleAscii),
+        ("a if ", Empty),
+        ("a if b if c", NotVisibleAscii),
+        ("a if k*=b", MisplacedEquals),
+        ("k*=$ if b", SessionVariable),
+        ("a.* if b", MisplacedStar),
+        ("*", MisplacedStar),
         ("a..b", EmptyName),
         ("a.*", MisplacedStar),
         ("a*b", MisplacedStar),
@@ -87,4 +93,36 @@ fn guessed_path_enters_no_typed_text() {
     let find = |named: &[String], guessed| curfew_values::whole_text_at(b"", value, named, guessed);
     assert_eq!(find(&["token.id_token".to_owned()], &[]).unwrap(), "typed");
     assert_eq!(find(&[], &["token.id_token"]), None);
+}
+
+#[test]
+fn condition_must_be_truthy() {
+    let truthy = ["true", "1", "\"yes\"", "[0]"].map(|flag| (flag, Some("7")));
+    let falsy = [
+        "false",
+        "null",
+        "0",
+        "\"0\"",
+        "\"\"",
+        "\"false\"",
+        "[]",
+        "{}",
+    ];
+    for path in ["who if a.ok", "sess:*=w* if a.o*", "who if *.ok"] {
+        assert_eq!(check_path(path), Ok(()));
+        assert_eq!(user_in(br#"{"who":7}"#, &[path]), None);
+        for (flag, user) in truthy.into_iter().chain(falsy.map(|flag| (flag, None))) {
+            let value = format!(r#"{{"who":7,"a":{{"ok":{flag}}}}}"#);
+            let found = inspect_with(value.as_bytes(), &[path]);
+            assert_eq!(
+                (found.user.as_deref(), found.reading),
+                (user, Reading::Read),
+                "{value}"
+            );
+        }
+    }
+    let found = inspect_with(b"who|i:7;a|R:1;", &["who if a.ok"]);
+    assert_eq!(found.reading, Reading::Unreadable);
+    let next = user_in(b"who|i:7;if|i:8;", &["who if ok", "if"]);
+    assert_eq!(next.as_deref(), Some("8"));
 }

@@ -108,6 +108,7 @@ fn each_login_is_understood_in_both_forms() {
                 "{name}"
             );
             assert_eq!(found.writer, Writer::NewKeyIfEmpty);
+            assert_eq!(found.is_remembered, name.ends_with("remembered"), "{name}");
             assert_eq!(user_in(&session("sessionAttr:typed", &context), &[]), None);
         }
     }
@@ -115,6 +116,28 @@ fn each_login_is_understood_in_both_forms() {
         inspect_with(&session(CONTEXT, b""), &[]).reading,
         Reading::Read
     );
+}
+
+#[test]
+fn logins_of_spring_boot_4_are_understood() {
+    for (name, is_remembered) in [("boot4-form", false), ("boot4-remembered", true)] {
+        let context = sample(&format!("{name}.java-stream"));
+        let found = inspect_with(&session(CONTEXT, &context), &[]);
+        assert_eq!(found.user.as_deref(), Some("alice-4711"));
+        assert_eq!(found.is_remembered, is_remembered);
+    }
+}
+
+#[test]
+fn only_the_token_class_marks_a_login_as_remembered() {
+    let typed = br#"{"authentication":{"principal":"a.RememberMeAuthenticationToken"}}"#;
+    for (context, expected) in [
+        (&sample("spring6-remembered.json")[..], true),
+        (typed, false),
+    ] {
+        let value = hash(&[(CONTEXT, context), (PRINCIPAL_NAME, b"\"ada\"")]).encode();
+        assert_eq!(inspect_with(&value, &[]).is_remembered, expected);
+    }
 }
 
 #[test]

@@ -23,9 +23,10 @@ fn survey_proposes_paths_and_hides_data() {
         )
     }));
     let paths: Vec<_> = found.fields.iter().map(|it| it.path.as_str()).collect();
-    let expected = "* account.id address cart device.ip device.userAgent form.ip form.userId \
-                    seen.* username";
+    let expected = "account.id address cart device.ip device.userAgent form.ip form.userId \
+                    username";
     assert_eq!(paths.join(" "), expected);
+    assert!(found.has_more_fields);
     assert!(found.fields.iter().all(|it| it.sessions == 2));
     assert_eq!(found.user_fields, ["account.id"]);
     assert_eq!(found.browser_field.as_deref(), Some("device.userAgent"));

@@ -1,0 +1,87 @@
+//! Finds the fields in one session that look like a user.
+
+use std::slice;
+
+use super::usual::{self, UserRank};
+use super::walk::Sightings;
+use crate::formats::Format;
+use crate::text_at;
+
+const CANDIDATES_MAX: usize = 8;
+
+/// The IDs that applications give to anonymous visitors.
+const PLACEHOLDERS: [&str; 6] = ["0", "-1", "anon", "anonymous", "anonymoususer", "guest"];
+
+pub(super) struct UserCandidate {
+    pub(super) path: String,
+    pub(super) rank: UserRank,
+    pub(super) id: String,
+    pub(super) is_placeholder: bool,
+    /// The path of the session's login flag, and whether the flag is set.
+    pub(super) flag: Option<(String, bool)>,
+}
+
+impl UserCandidate {
+    pub(super) fn may_be_login(&self) -> bool {
+        !self.is_placeholder && (self.flag.is_some() || !self.rank.needs_flag)
+    }
+}
+
+/// Returns the candidates in one value, the best first.
+pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandidate> {
+    let has = |path: &[&str]| seen.paths.keys().any(|known| known == path);
+    let ranked = seen
+        .paths
+        .iter()
+        .filter_map(|(path, field)| match &path[..] {
+            [name]
+                if name == usual::OPENIDC_USER
+                    && key.starts_with(b"s:")
+                    && has(&["idc", "sub"]) =>
+            {
+                Some((UserRank::default(), path))
+            }
+            // In the records of oidc-provider, `uid` identifies the session.
+            [name] if name == "uid" && has(&["jti"]) && has(&["kind"]) => None,
+            _ => Some((field.user_rank?, path)),
+        });
+    let mut ranked: Vec<_> = ranked.collect();
+    ranked.sort_by_key(|(rank, path)| (*rank, path.concat().len()));
+    let mut is_anonymous = None;
+    let candidates = ranked
+        .into_iter()
+        .take(CANDIDATES_MAX)
+        .filter_map(|(mut rank, names)| {
+            let path = names.join(".");
+            let id = text_at(key, value, slice::from_ref(&path))?;
+            // FreshRSS sets this field for every visitor, and omits its flag until the login.
+            rank.needs_flag |= path == "currentUser" && seen.format == Format::Php;
+            // Unless it is a row number, `id` usually identifies the session itself.
+            if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
+                return None;
+            }
+            let is_placeholder = PLACEHOLDERS.contains(&&*id.to_lowercase());
+            let is_anonymous = *is_anonymous.get_or_insert(is_placeholder);
+            let is_placeholder = is_placeholder || is_anonymous && rank.is_name;
+            let flag = login_flag(names, seen);
+            Some(UserCandidate {
+                path,
+                rank,
+                id,
+                is_placeholder,
+                flag,
+            })
+        });
+    candidates.collect()
+}
+
+/// Finds a login flag next to the user field or at the top level.
+fn login_flag(user: &[String], seen: &Sightings) -> Option<(String, bool)> {
+    let flags = seen.paths.iter().filter_map(|(path, field)| {
+        let (name, parent) = path.split_last()?;
+        let is_near = parent.is_empty() || parent == user.split_last()?.1;
+        (field.is_leaf && is_near && usual::is_login_flag(name))
+            .then(|| (path.join("."), field.is_truthy))
+    });
+    flags.max_by_key(|(_, is_set)| *is_set)
+}

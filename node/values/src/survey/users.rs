@@ -1,0 +1,75 @@
+//! Chooses the user paths to propose. A proposal must not find a user in an anonymous session.
+
+use std::collections::BTreeMap;
+
+use super::candidates::UserCandidate;
+use super::shapes::Sampled;
+use super::usual::UserRank;
+use crate::check_path;
+
+pub(super) struct UserProposal<'s> {
+    pub(super) path: &'s str,
+    /// The path with its condition, if it needs one.
+    pub(super) setting: String,
+    rank: UserRank,
+    logins: usize,
+    /// Whether some session has no better field.
+    is_needed: bool,
+}
+
+/// Returns the best path first, followed by the paths that other sessions use instead.
+pub(super) fn propose<'s>(sessions: impl Iterator<Item = &'s Sampled>) -> Vec<UserProposal<'s>> {
+    let (mut by_path, mut has_logins) = (BTreeMap::<_, Vec<_>>::new(), false);
+    for session in sessions {
+        has_logins |= session.has_login;
+        for field in &session.candidates {
+            by_path
+                .entry(&field.path)
+                .or_default()
+                .push((session, field));
+        }
+    }
+    let mut all: Vec<_> = by_path.values().filter_map(|uses| evaluate(uses)).collect();
+    // If the framework's login works, a name without it is probably left over from a login form.
+    all.retain(|user| !(has_logins && (user.rank.is_guess || user.rank.is_name)));
+    let most = all.iter().map(|user| user.logins).max().unwrap_or(0);
+    all.sort_by_key(|user| {
+        (
+            user.rank.is_guess,
+            user.rank.is_name,
+            user.logins * 2 < most,
+            user.rank,
+            user.path.len(),
+        )
+    });
+    let mut all = all.into_iter();
+    let first = all.next();
+    let others = all.filter(|user| user.is_needed && !user.rank.is_name && !user.rank.is_guess);
+    first.into_iter().chain(others).collect()
+}
+
+/// Returns `None` unless the path, with a condition if necessary, selects only logins.
+fn evaluate<'s>(uses: &[(&'s Sampled, &'s UserCandidate)]) -> Option<UserProposal<'s>> {
+    let UserCandidate { path, rank, .. } = uses.first()?.1;
+    let flags = uses.iter().filter_map(|(_, field)| field.flag.as_ref());
+    let flag = flags.max_by_key(|(_, is_set)| *is_set);
+    // Moodle's `USER.id` is 0 for visitors, whether or not the sample includes one.
+    let has_zero = path == "USER.id" || uses.iter().any(|(_, field)| field.id == "0");
+    let condition = flag.map(|(name, _)| name).or(has_zero.then_some(path));
+    let setting = condition.map_or_else(|| path.clone(), |name| format!("{path} if {name}"));
+    let logins = uses.iter().filter(|(_, field)| match flag {
+        Some((_, is_set)) => *is_set && field.flag.as_ref() == flag,
+        None => !rank.needs_flag && field.id != "0",
+    });
+    let logins: Vec<_> = logins.collect();
+    // A field that accompanies the framework's login is either redundant or outlives a logout.
+    let is_wrong =
+        (logins.iter()).any(|(session, field)| session.has_login || field.is_placeholder);
+    (!is_wrong && !logins.is_empty() && check_path(&setting).is_ok()).then(|| UserProposal {
+        path,
+        setting,
+        rank: *rank,
+        logins: logins.len(),
+        is_needed: (logins.iter()).any(|(session, _)| session.candidates[0].path == *path),
+    })
+}
