@@ -1,7 +1,7 @@
 """Tests cluster-tests/applications/spring with three real nodes that speak TLS. `scripts/interop spring` runs it.
 
-It needs `mvn`, `java`, `redis-server`, `openssl` and the Python package `redis`. CURFEW_BIN names the node's program.
-Arguments choose checks by parts of their names.
+Requires `mvn`, `java`, `redis-server`, `openssl`, and the Python package `redis`. CURFEW_BIN is the path of the binary.
+Arguments select checks by part of their names. To test only one Spring Boot version, set CURFEW_TEST_BOOT to 4 or 3.5.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import os
 import re
 import secrets
 import shutil
@@ -20,12 +21,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from functools import cached_property
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property, partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from servers import ROOT, START_SECONDS, Nodes, Server, expect_blocks_from, run, run_checks
+from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server, expect_blocks_from, run, run_checks
 from wire import PATIENCE_SECONDS, Exchange, Headers, Response, until
 
 APPLICATIONS = ROOT / "cluster-tests/applications"
@@ -36,6 +39,28 @@ PROVIDER_LOGIN = "/oauth2/authorization/company"
 FORM = {"content-type": "application/x-www-form-urlencoded"}
 # These make a short run cheaper.
 JAVA_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss512k"]
+REMEMBERED_SECONDS = 30 * 24 * 3600
+
+
+@dataclass(frozen=True)
+class Boot:
+    """What docs/use/spring.md specifies for a Spring Boot version."""
+
+    version: str
+    dependencies: list[str]
+    customizer_package: str
+    repository_property: str
+
+    @classmethod
+    def from_manual(cls, version: str) -> Boot:
+        rows = re.findall(r"^\| (.*) \|$", (ROOT / "docs/use/spring.md").read_text(), re.MULTILINE)
+        header, *body = (row.split(" | ") for row in rows[:4])
+        column = header.index(f"Spring Boot {version}")
+        dependencies, (package,), (repository,) = (re.findall(r"`(.+?)`", row[column]) for row in body)
+        return cls(version, dependencies, package, repository)
+
+
+BOOT_4, BOOT_3 = Boot.from_manual("4"), Boot.from_manual("3.5")
 
 
 def base64url(data: bytes) -> str:
@@ -131,6 +156,10 @@ def cookie_in(response: Response) -> Headers:
     return cookie.header
 
 
+def all_cookies_in(response: Response) -> Headers:
+    return {"cookie": "; ".join(cookie.header["cookie"] for cookie in response.cookies)}
+
+
 class Shop(Server):
     def _submit(self, path: str, cookie: Headers, fields: Mapping[str, str]) -> Response:
         """Opens one of Spring Security's pages, and sends its form."""
@@ -145,6 +174,9 @@ class Shop(Server):
 
     def log_in(self, user: str) -> Headers:
         return cookie_in(self.try_login(user, PASSWORD))
+
+    def log_in_with_remember_me(self, user: str) -> Response:
+        return self._submit("/login", {}, {"username": user, "password": PASSWORD, "remember-me": "on"})
 
     def log_in_at(self, provider: Provider, user: str, sid: str) -> Headers:
         start = self.send(f"GET {PROVIDER_LOGIN}", {}).expect(302)
@@ -176,8 +208,9 @@ def launch(nodes: Nodes, profiles: str, settings: Mapping[str, str], *options: s
 class Site(Nodes):
     """Three nodes, and instances of the application, which start when a check first needs them."""
 
-    def __init__(self, folder: Path, cleanup: ExitStack) -> None:
+    def __init__(self, folder: Path, cleanup: ExitStack, boot: Boot) -> None:
         super().__init__(folder, cleanup, ["redis", "sentinel"], {"CURFEW__OUTBOUND__ALLOW_NETWORKS": '["127.0.0.1"]'})
+        self.boot = boot
         self.provider = Provider(folder, next(self.ports), cleanup)
         self.warehouse = Warehouse(next(self.ports), cleanup)
 
@@ -196,7 +229,7 @@ class Site(Nodes):
 
     @cached_property
     def lettuce(self) -> Shop:
-        return self.start_shop("curfew,provider")
+        return self.start_shop("curfew,provider,remember-session")
 
     @cached_property
     def jedis(self) -> Shop:
@@ -234,6 +267,12 @@ class Site(Nodes):
             response = connection.getresponse()
             return Response(response.status, response.headers, response.read().decode())
 
+    def doctor(self) -> str:
+        command = [str(self._program), "doctor", "--env-file", "shop.env"]
+        done = subprocess.run(command, cwd=self.folder, env=ENVIRONMENT, capture_output=True, text=True, timeout=120)
+        assert "[backup_missing]" in done.stdout, f"doctor didn't reach the cluster:\n{done.stdout}{done.stderr}"
+        return done.stdout
+
     def applied_index(self) -> int:
         """The highest one: the leader has applied each write before its response."""
         key = {"authorization": f"Bearer {self._root_key}"}
@@ -241,9 +280,13 @@ class Site(Nodes):
         return max(int(re.findall(r"^\w*raft_applied_index\S* (\d+)", page, re.MULTILINE)[0]) for page in pages)
 
 
-def manual_shows_lines_of_the_example(_: Site) -> None:
+def manual_shows_lines_of_the_example(site: Site) -> None:
     files = [EXAMPLE / f"src/main/resources/application-{profile}.properties" for profile in ("curfew", "jedis")]
     expect_blocks_from("docs/use/spring.md", "```properties\n", files)
+    (remember_me,) = re.findall("```java\n(.*)\n```", (ROOT / "docs/use/spring.md").read_text())
+    assert remember_me in (EXAMPLE / "src/main/java/shop/ServletShop.java").read_text()
+    artifacts = re.findall(r"<artifactId>(.*(?:redis|session).*)<", (site.folder / "source/pom.xml").read_text())
+    assert sorted(artifacts) == sorted(site.boot.dependencies)
 
 
 def login_starts_one_session_of_its_user(site: Site) -> None:
@@ -282,6 +325,37 @@ def late_save_brings_nothing_back(site: Site) -> None:
             finish().expect(500)
         assert site.users(shop, cookie) == {None}
         assert not site.sessions("dan")
+
+
+def remembered_session_stays_revoked(site: Site) -> None:
+    login = site.lettuce.log_in_with_remember_me("max")
+    (cookie,) = login.cookies
+    assert int(cookie.attributes["max-age"]) >= REMEMBERED_SECONDS
+    assert site.users(site.lettuce, cookie.header) == {"max"}
+    (session,) = site.sessions("max")
+    expires_at = datetime.fromisoformat(session["expires_at"].replace("Z", "+00:00"))
+    assert expires_at.timestamp() > time.time() + REMEMBERED_SECONDS - 3600, session
+    site.curfew("session", "revoke", "--user", "max")
+    assert site.users(site.lettuce, cookie.header) == {None}
+    report = site.doctor()
+    assert re.findall(r" \[(\w+)\]$", report, re.MULTILINE) == ["backup_missing"], report
+
+
+def remember_me_cookie_is_reported_after_revocation(site: Site) -> None:
+    shop = site.start_shop("curfew,remember-cookie")
+    login = shop.log_in_with_remember_me("ned")
+    # A browser that restarts keeps only this cookie. Without a revocation, that login is legitimate.
+    (remember_me,) = (cookie.header for cookie in login.cookies if cookie.name == "remember-me")
+    assert shop.user(remember_me) == "ned"
+    until("the restored login is stored", lambda: len(site.sessions("ned")) == 2)
+    assert "[login_returned]" not in site.doctor()
+
+    site.curfew("session", "revoke", "--user", "ned")
+    assert shop.user(cookie_in(login)) is None
+    assert shop.user(all_cookies_in(login)) == "ned"
+    until("doctor reports the restored login", lambda: "[login_returned]" in site.doctor())
+    assert "SpringSessionRememberMeServices" in site.doctor()
+    shop.kill()
 
 
 def concurrent_requests_keep_both_attributes(site: Site) -> None:
@@ -395,7 +469,7 @@ def logins_survive_import_and_way_back(site: Site) -> None:
 
 
 def indexed_repository_fails_at_its_start(site: Site) -> None:
-    shop = site.launch_shop("curfew", "--spring.session.redis.repository-type=indexed")
+    shop = site.launch_shop("curfew", f"--{site.boot.repository_property}=indexed")
     until("the start ends", lambda: shop.process.poll() is not None or "Started Shop" in shop.log, START_SECONDS)
     assert shop.process.poll() == 1, "the application has started"
     assert "remove `repository-type=indexed`" in shop.log
@@ -407,6 +481,8 @@ CHECKS = [
     revocation_ends_all_logins_of_one_user,
     copied_cookie_is_dead_after_logout,
     late_save_brings_nothing_back,
+    remembered_session_stays_revoked,
+    remember_me_cookie_is_reported_after_revocation,
     concurrent_requests_keep_both_attributes,
     fifty_pages_cost_at_most_one_entry,
     forward_auth_takes_the_cookie,
@@ -418,12 +494,27 @@ CHECKS = [
 ]
 
 
-def build(folder: Path) -> None:
+def build(folder: Path, boot: Boot = BOOT_4) -> None:
     """Builds a copy of the example."""
     source = shutil.copytree(EXAMPLE, folder / "source", ignore=shutil.ignore_patterns("target"))
+    if boot is BOOT_3:
+        shutil.copytree(EXAMPLE / "boot-3", source, dirs_exist_ok=True)
+        failover = source / "src/main/java/shop/LettuceFailover.java"
+        failover.write_text(failover.read_text().replace(BOOT_4.customizer_package, boot.customizer_package))
     goals = ["compile", "dependency:copy-dependencies"]
     run(["mvn", "--batch-mode", "--quiet", *goals], source, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
 
 
+def main() -> int:
+    selected = [boot for boot in (BOOT_4, BOOT_3) if os.environ.get("CURFEW_TEST_BOOT") in (None, boot.version)]
+    if not selected:
+        sys.exit("error: CURFEW_TEST_BOOT must be 4 or 3.5")
+    status = 0
+    for boot in selected:
+        print(f"Spring Boot {boot.version}", flush=True)
+        status |= run_checks(__doc__, CHECKS, partial(build, boot=boot), partial(Site, boot=boot))
+    return status
+
+
 if __name__ == "__main__":
-    sys.exit(run_checks(__doc__, CHECKS, build, Site))
+    sys.exit(main())

@@ -10,7 +10,8 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
-import org.springframework.boot.autoconfigure.data.redis.ClientResourcesBuilderCustomizer;
+// In Spring Boot 3, this class is in org.springframework.boot.autoconfigure.data.redis.
+import org.springframework.boot.data.redis.autoconfigure.ClientResourcesBuilderCustomizer;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 

@@ -5,7 +5,6 @@ import static org.springframework.security.config.Customizer.withDefaults;
 import java.security.Principal;
 import java.util.List;
 import org.springframework.beans.factory.annotation.Value;
-import org.springframework.boot.web.embedded.netty.NettyReactiveWebServerFactory;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Profile;
@@ -23,12 +22,6 @@ import reactor.core.publisher.Mono;
 @Configuration
 @Profile("reactive")
 class ReactiveShop {
-    /** Spring Boot would prefer Tomcat, which this build has too. */
-    @Bean
-    NettyReactiveWebServerFactory server() {
-        return new NettyReactiveWebServerFactory();
-    }
-
     @Bean
     SecurityWebFilterChain security(ServerHttpSecurity http, Environment environment) {
         if (environment.matchesProfiles("provider")) {

@@ -14,6 +14,7 @@ import org.springframework.core.env.Environment;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.RestController;
@@ -26,6 +27,13 @@ class ServletShop {
     SecurityFilterChain security(HttpSecurity http, Environment environment) throws Exception {
         if (environment.matchesProfiles("provider")) {
             http.oauth2Login(withDefaults());
+        }
+        if (environment.matchesProfiles("remember-session")) {
+            http.rememberMe(remember -> remember.rememberMeServices(new SpringSessionRememberMeServices()));
+        }
+        // Don't copy this variant: its cookie logs the user back in after a revocation.
+        if (environment.matchesProfiles("remember-cookie")) {
+            http.rememberMe(withDefaults());
         }
         return http.authorizeHttpRequests(pages -> pages.requestMatchers("/error").permitAll()
                         .anyRequest().authenticated())

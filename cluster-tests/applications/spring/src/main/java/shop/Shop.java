@@ -4,18 +4,12 @@ import java.util.Collection;
 import java.util.List;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
-import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Profile;
-import org.springframework.data.redis.serializer.GenericJackson2JsonRedisSerializer;
-import org.springframework.data.redis.serializer.RedisSerializer;
-import org.springframework.http.converter.json.Jackson2ObjectMapperBuilder;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetails;
-import org.springframework.security.jackson2.SecurityJackson2Modules;
 
 /**
- * A shop whose sessions are in Curfew; see docs/use/spring.md. The profiles are curfew, provider, jedis, jackson and
- * reactive.
+ * A shop whose sessions are in Curfew; see docs/use/spring.md. The profiles are curfew, provider, jedis, jackson,
+ * reactive, remember-session, and remember-cookie.
  */
 @SpringBootApplication
 public class Shop {
@@ -36,12 +30,5 @@ public class Shop {
                 .map(name -> name.substring(VIEWED.length()))
                 .sorted()
                 .toList();
-    }
-
-    @Bean
-    @Profile("jackson")
-    RedisSerializer<Object> springSessionDefaultRedisSerializer() {
-        var modules = SecurityJackson2Modules.getModules(getClass().getClassLoader());
-        return new GenericJackson2JsonRedisSerializer(Jackson2ObjectMapperBuilder.json().modules(modules).build());
     }
 }
