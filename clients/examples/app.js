@@ -1,29 +1,33 @@
-// An Express application that keeps its sessions in Curfew, by the Redis protocol.
+// An Express application that stores its sessions in Curfew over the Redis protocol.
 // To run it, see "Deploy a three-node cluster" in docs/getting-started.md.
 import { readFileSync } from "node:fs";
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
+import { Redis } from "ioredis";
 import passport from "passport";
-import { createSentinel } from "redis";
 
 for (const name of ["COOKIE_SECRET", "CURFEW_API_KEY", "REDIS_SENTINEL_NAME", "REDIS_SENTINELS", "REDIS_URL"]) {
   if (!process.env[name]) throw new Error(`${name} is not set; add it to shop.env`);
 }
 
-// The client of docs/use/redis-clients.md. It changes to another node when its node fails.
+// This client fails over between nodes. See docs/use/redis-clients.md.
 const { CURFEW_API_KEY, CURFEW_CA_FILE, REDIS_SENTINEL_NAME, REDIS_SENTINELS, REDIS_URL } = process.env;
-const tls = REDIS_URL.startsWith("rediss:") ? { tls: true, ca: CURFEW_CA_FILE && readFileSync(CURFEW_CA_FILE) } : {};
+const tls = REDIS_URL.startsWith("rediss:") ? { ca: CURFEW_CA_FILE && readFileSync(CURFEW_CA_FILE) } : undefined;
 const addresses = REDIS_SENTINELS.split(",").map((address) => address.match(/^\[?(.+?)\]?:(\d+)$/));
-const client = createSentinel({
+const client = new Redis({
   name: REDIS_SENTINEL_NAME,
-  sentinelRootNodes: addresses.map(([, host, port]) => ({ host, port: Number(port) })),
-  sentinelClientOptions: { pingInterval: 100, socket: { ...tls, connectTimeout: 300, socketTimeout: 400 } },
-  nodeClientOptions: { password: CURFEW_API_KEY, socket: { ...tls, connectTimeout: 500 } },
-  reserveClient: true,
+  sentinels: addresses.map(([, host, port]) => ({ host, port: Number(port) })),
+  password: CURFEW_API_KEY,
+  tls,
+  sentinelTLS: tls,
+  enableTLSForSentinelMode: Boolean(tls),
+  connectTimeout: 500,
+  sentinelCommandTimeout: 300,
+  socketTimeout: 1500,
+  reconnectOnError: (error) => error.message.startsWith("LOADING") && 2, // 2 repeats the command
 });
 client.on("error", console.error);
-await client.connect();
 
 const app = express();
 const store = new RedisStore({ client });

@@ -8,11 +8,10 @@ import { setTimeout as wait } from "node:timers/promises";
 import { promisify } from "node:util";
 
 // store: begin
-import { createClient } from "redis";
+import { Redis } from "ioredis";
 
-const client = createClient({ url: process.env.REDIS_URL });
+const client = new Redis(process.env.REDIS_URL);
 client.on("error", console.error);
-await client.connect();
 // store: end
 const store = new RedisStore({ client });
 

@@ -6,11 +6,11 @@ use super::{Application, Route};
 /// Each application with a single address, and then with the setup that survives a node failure.
 pub(super) const ALL: &[Application] = &[
     EXPRESS,
-    EXPRESS.by(super::NODE_REDIS),
-    IOREDIS,
-    IOREDIS.by(super::IOREDIS),
+    EXPRESS.by(super::IOREDIS),
+    NODE_REDIS,
+    NODE_REDIS.by(super::NODE_REDIS),
     FASTIFY,
-    FASTIFY.by(super::NODE_REDIS),
+    FASTIFY.by(super::IOREDIS),
     KOA,
     KOA.by(super::KOA),
     DJANGO,
@@ -76,12 +76,12 @@ const DJANGO: Application = Application::new(
     Runtime::Python(include_str!("../../../applications/django-app.py.packages")),
 );
 
-const IOREDIS: Application = Application {
+const NODE_REDIS: Application = Application {
     keeps_visitors_out: true,
     ..Application::new(
-        "Express with ioredis",
-        "express-ioredis.mjs",
-        Runtime::Node("express@5 express-session@1 connect-redis@8 ioredis@6"),
+        "Express with node-redis",
+        "express-node-redis.mjs",
+        Runtime::Node("express@5 express-session@1 connect-redis@9 redis@6"),
     )
 };
 const FASTIFY: Application = Application {
@@ -89,7 +89,9 @@ const FASTIFY: Application = Application {
     ..Application::new(
         "Fastify",
         "fastify.mjs",
-        Runtime::Node("fastify@5 @fastify/cookie@11 @fastify/session@11.1 connect-redis@9 redis@6"),
+        Runtime::Node(
+            "fastify@5 @fastify/cookie@11 @fastify/session@11.1 connect-redis@8 ioredis@6",
+        ),
     )
 };
 const KOA: Application = Application {

@@ -19,7 +19,7 @@ const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node")
 /// # Panics
 /// When the folder cannot be written.
 pub fn install_express(folder: &Path) -> Result<(), ExampleResult> {
-    let application = installed("Express", |route| route == super::NODE_REDIS)?;
+    let application = installed("Express", |route| route == super::IOREDIS)?;
     let Route::Sentinels(blocks) = application.route else {
         unreachable!("the application was chosen by this route");
     };

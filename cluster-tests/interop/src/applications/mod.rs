@@ -26,9 +26,9 @@ const PAGE: &str = "redis-clients.md";
 const USER_FIELDS: &[&str] = &["userId", "user_id"];
 
 // The manual's setups that use Sentinel.
-const NODE_REDIS: Route = Route::Sentinels(&[("Express", "js")]);
-const IOREDIS: Route = Route::Sentinels(&[("With ioredis", "js")]);
-const KOA: Route = Route::Sentinels(&[("With ioredis", "js"), ("Koa", "js")]);
+const NODE_REDIS: Route = Route::Sentinels(&[("With node-redis", "js")]);
+const IOREDIS: Route = Route::Sentinels(&[("Express", "js")]);
+const KOA: Route = Route::Sentinels(&[("Express", "js"), ("Koa", "js")]);
 const REDIS_PY: (&str, &str) = ("Python", "python");
 const DJANGO: Route = Route::Sentinels(&[REDIS_PY, ("Django", "python")]);
 const DJANGO_REDIS: Route = Route::Sentinels(&[REDIS_PY, ("With django-redis", "python")]);
