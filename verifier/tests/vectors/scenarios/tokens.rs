@@ -5,6 +5,8 @@ use crate::forge::{AUDIENCE, Jwt, Key, NOW, encode, message};
 use crate::node::A;
 use crate::scenario::Teller;
 use crate::scenario::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
@@ -14,7 +16,7 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     ),
     (
         "token-algorithms",
-        "none, HMAC with the public key, and names that are almost right.",
+        "none, HMAC with the public key, near-miss algorithm names, and out-of-range ES256 signatures.",
         algorithms,
     ),
     (
@@ -175,7 +177,27 @@ fn algorithms(t: &mut Teller) {
     t.token("hs256-with-the-public-key", confused);
     let confused = t.forge.sign_with_public_key(&ada());
     t.token("hmac-called-es256", confused);
+    add_out_of_range_signatures(t);
     all_refused(t);
+}
+
+/// Adds ES256 signatures in which `r` or `s` is zero or the order of the curve (CVE-2022-21449).
+fn add_out_of_range_signatures(t: &mut Teller) {
+    const P256_ORDER: &str = "_____wAAAAD__________7zm-q2nF56E87nKwvxjJVE";
+    let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).expect("valid base64url");
+    let jwt = t.forge.sign(&ada());
+    let (signed, signature) = jwt.rsplit_once('.').expect("a JWT has a signature");
+    let (signature, order, zero) = (decode(signature), decode(P256_ORDER), [0_u8; 32]);
+    let (valid_r, valid_s) = signature.split_at(32);
+    let (order, zero) = (order.as_slice(), zero.as_slice());
+    for (r_name, r) in [("zero", zero), ("order", order), ("valid", valid_r)] {
+        for (s_name, s) in [("zero", zero), ("order", order), ("valid", valid_s)] {
+            if (r_name, s_name) != ("valid", "valid") {
+                let forged = format!("{signed}.{}", encode(&[r, s].concat()));
+                t.token(&format!("r-{r_name}-s-{s_name}"), forged);
+            }
+        }
+    }
 }
 
 fn header(t: &mut Teller) {
