@@ -1,5 +1,5 @@
-// Verifies the JWT in the environment variable JWT against ISSUER, and prints its user. It does not hear of revocations.
-// It needs `go get github.com/coreos/go-oidc/v3`.
+// Verifies the JWT in the environment variable JWT against ISSUER and CURFEW_AUDIENCE, and prints its user. It ignores
+// revocations; to enforce them, see docs/use/go.md. It needs `go get github.com/coreos/go-oidc/v3`.
 
 package main
 
@@ -13,11 +13,15 @@ import (
 )
 
 func main() {
+	audience := os.Getenv("CURFEW_AUDIENCE")
+	if audience == "" {
+		audience = "curfew" // the audience of sessions that don't belong to an application
+	}
 	provider, err := oidc.NewProvider(context.Background(), os.Getenv("ISSUER"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	verifier := provider.Verifier(&oidc.Config{ClientID: "curfew", SupportedSigningAlgs: []string{"ES256"}})
+	verifier := provider.Verifier(&oidc.Config{ClientID: audience, SupportedSigningAlgs: []string{"ES256"}})
 	token, err := verifier.Verify(context.Background(), os.Getenv("JWT"))
 	if err != nil {
 		log.Fatal(err)

@@ -1,0 +1,10 @@
+module curfew.example/go/bench
+
+go 1.25.0
+
+require (
+	curfew.example/go v0.3.0
+	github.com/golang-jwt/jwt/v5 v5.4.0
+)
+
+replace curfew.example/go => ../

@@ -1,0 +1,3 @@
+module curfew.example/go
+
+go 1.25.0

@@ -1,0 +1,66 @@
+package curfew
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+)
+
+// Require returns a handler that calls next only if the request has a valid bearer JWT, and otherwise responds with
+// [WriteError]. Use [FromContext] to get the session, and [Verifier.Watch] if the response is a stream.
+//
+// Responses get "Vary: Cookie, Authorization". They also get "Cache-Control: private", unless next sets s-maxage or
+// no-store.
+func (v *Verifier) Require(next http.Handler) http.Handler { return v.authenticate(next, false) }
+
+// Optional is like [Verifier.Require], but also calls next, without a session, if the request has no bearer token.
+// An invalid token is still rejected.
+func (v *Verifier) Optional(next http.Handler) http.Handler { return v.authenticate(next, true) }
+
+func (v *Verifier) authenticate(next http.Handler, optional bool) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		session, err := v.VerifyAuthorization(r.Header.Values("Authorization"))
+		if err == nil {
+			r = r.WithContext(NewContext(r.Context(), session))
+		} else if !optional || !errors.Is(err, ErrTokenMissing) {
+			WriteError(w, err)
+			return
+		}
+		writer := &cacheHeaderWriter{ResponseWriter: w, authenticated: err == nil}
+		// The handler may return without writing anything.
+		defer writer.setHeaders()
+		next.ServeHTTP(writer, r)
+	})
+}
+
+// WriteError responds to a verification error with a problem details document (RFC 9457). The status is 503 for
+// [ErrStale], 401 for the other verification errors, and 500 for any other error.
+func WriteError(w http.ResponseWriter, err error) {
+	const challenge = `Bearer realm="curfew"`
+	header, status, code := w.Header(), http.StatusUnauthorized, ErrorCode(err)
+	switch {
+	case code == "":
+		status, code, err = http.StatusInternalServerError, "internal", errors.New("the session could not be checked")
+	case errors.Is(err, ErrStale):
+		// Omit the details, because an error from Ready contains the addresses of the nodes.
+		status, err = http.StatusServiceUnavailable, ErrStale
+		header.Set("Retry-After", "1")
+	case errors.Is(err, ErrTokenMissing):
+		header.Set("WWW-Authenticate", challenge)
+	default:
+		header.Set("WWW-Authenticate", challenge+`, error="invalid_token", error_description="`+code+`"`)
+	}
+	header.Set("Content-Type", "application/problem+json")
+	header.Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	encoder := json.NewEncoder(w)
+	encoder.SetEscapeHTML(false)
+	// This fails only if the client has disconnected.
+	_ = encoder.Encode(map[string]any{
+		"type":   "urn:curfew:problem:" + code,
+		"title":  http.StatusText(status),
+		"status": status,
+		"code":   code,
+		"detail": err.Error(),
+	})
+}
