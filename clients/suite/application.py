@@ -15,10 +15,10 @@ from pathlib import Path
 from curfew.testing.node import free_ports
 
 from cluster import AUDIENCE, Cluster, own_environment
-from proxy import Proxy
+from proxy import Fault, Proxy
 from wire import Exchange, until
 
-ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network"}
+ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network", "streams", "rotation"}
 START_SECONDS = 120.0
 
 
@@ -30,6 +30,7 @@ class Entry:
     prepare: list[str]
     environment: dict[str, str]
     lacks: dict[str, str]
+    requires: list[str]
 
 
 def read_entries(file: Path) -> Iterator[Entry]:
@@ -41,6 +42,7 @@ def read_entries(file: Path) -> Iterator[Entry]:
             members.pop("prepare", []),
             members.pop("environment", {}),
             members.pop("lacks", {}),
+            members.pop("requires", []),
         )
         if unknown := members.keys() | (entry.lacks.keys() - ABILITIES):
             sys.exit(f"{file}: {entry.name} has the unknown word {min(unknown)}; see the README of the suite")
@@ -55,17 +57,18 @@ def prepare(entry: Entry) -> None:
 
 
 class Application:
-    def __init__(self, entry: Entry, cluster: Cluster, log: Path) -> None:
+    def __init__(self, entry: Entry, cluster: Cluster, log: Path, first_node: Fault = Fault.NONE) -> None:
         self.entry, self.cluster, self.log = entry, cluster, log
         self.has_network = "network" not in entry.lacks
         self.proxies = [Proxy(port, cluster.tls, cluster.key) for port in cluster.api_ports[:2]]
+        self.proxies[0].set(first_node)
         [self.port] = free_ports(1)
         settings = {name: self._fill(value) for name, value in entry.environment.items()}
         if self.has_network:
             settings["CURFEW_URL"] = ",".join(proxy.url for proxy in self.proxies)
             settings["CURFEW_KEY_FILE"] = str(cluster.key_file)
             settings["CURFEW_CA_FILE"] = str(cluster.ca_file)
-        with log.open("wb") as output:
+        with log.open("ab") as output:
             self._process = subprocess.Popen(
                 [self._fill(part) for part in entry.command],
                 cwd=entry.folder,
@@ -88,6 +91,16 @@ class Application:
             return False
 
         until("GET /public answers 200", answers, START_SECONDS)
+
+    @contextlib.contextmanager
+    def second_instance(self, cluster: Cluster, first_node: Fault = Fault.NONE) -> Iterator[Application]:
+        """Runs a second instance, which writes to the same log. The fault is in effect before it starts."""
+        instance = Application(self.entry, cluster, self.log, first_node)
+        try:
+            instance.wait_until_it_answers()
+            yield instance
+        finally:
+            instance.stop()
 
     def send_signal(self, number: signal.Signals) -> None:
         """Sends it to all processes of the application."""

@@ -1,4 +1,4 @@
-"""Three real nodes, and a certificate for the proxies in front of them."""
+"""Real nodes, and a certificate for the proxies in front of them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import os
 import secrets
 import ssl
 import subprocess
-from contextlib import ExitStack
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -31,8 +33,8 @@ class Cluster:
         self.key_file, self.ca_file = folder / "api.key", folder / "ca.pem"
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
-    def start(self) -> None:
-        started = start_nodes(3, program=self._program, settings={"CURFEW__CLUSTER__ISSUER": self.issuer})
+    def start(self, size: int = 3) -> None:
+        started = start_nodes(size, program=self._program, settings={"CURFEW__CLUSTER__ISSUER": self.issuer})
         nodes = [self._nodes.enter_context(node) for node in started]
         self.api_ports, self._admin_ports = [_port(it.url) for it in nodes], [_port(it.admin_url) for it in nodes]
         self.key = nodes[0].api_key
@@ -47,9 +49,19 @@ class Cluster:
     def stop(self) -> None:
         self._nodes.close()
 
+    @contextmanager
+    def dedicated(self) -> Iterator[Cluster]:
+        """Runs a separate single-node cluster, for a row whose changes would affect the other applications."""
+        cluster = Cluster(self._program, Path(tempfile.mkdtemp(dir=self._folder)))
+        try:
+            cluster.start(size=1)
+            yield cluster
+        finally:
+            cluster.stop()
+
     def call(self, method: str, path: str, body: object = None) -> Any:
-        """Calls the third node, which no application knows. A write is repeated until the cluster has a leader."""
-        port = (self._admin_ports if path.startswith("/admin") else self.api_ports)[2]
+        """Calls the last node directly, bypassing the proxies. Retries until the cluster has a leader."""
+        port = (self._admin_ports if path.startswith("/admin") else self.api_ports)[-1]
         headers = {"host": f"127.0.0.1:{port}", "authorization": f"Bearer {self.key}"}
         if method != "GET":
             headers["idempotency-key"] = secrets.token_hex(16)

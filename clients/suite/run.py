@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import importlib
 import os
+import shutil
 import signal
 import sys
 import tempfile
@@ -34,6 +35,11 @@ class Run:
 
     def passes(self, entry: Entry) -> bool:
         """Runs the rows on one application, and prints the result."""
+        if missing := [program for program in entry.requires if not shutil.which(program)]:
+            is_forbidden = bool(os.environ.get("CURFEW_FORBID_SKIPS"))
+            verdict = "FAILED (CURFEW_FORBID_SKIPS forbids skipping)" if is_forbidden else "SKIPPED"
+            print(f"{entry.name}: {verdict}: install {' and '.join(missing)}", flush=True)
+            return not is_forbidden
         began = time.monotonic()
         rows = [row for row in self._rows if not row.needs & entry.lacks.keys()]
         log = self._folder / f"{entry.name.replace('/', '-')}.log"

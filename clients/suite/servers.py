@@ -1,4 +1,4 @@
-"""What aspnet.py and spring.py share: three real nodes that speak TLS, other processes, and the loop over checks."""
+"""Shared code for the standalone scripts: three TLS nodes, other server processes, and the check runner."""
 
 from __future__ import annotations
 
@@ -90,8 +90,10 @@ class Nodes:
         cleanup: ExitStack,
         more_listeners: Sequence[str] = (),
         settings: Mapping[str, str] | None = None,
+        reserved_ports: Sequence[int] = (),
     ) -> None:
-        self.folder, self.cleanup, self.ports = folder, cleanup, free_ports()
+        self.folder, self.cleanup = folder, cleanup
+        self.ports: Iterator[int] = (port for port in free_ports() if port not in reserved_ports)
         self._program = Path(os.environ.get("CURFEW_BIN", ROOT / "target/debug/curfew")).resolve()
         self._root_key = f"cfk_{secrets.token_hex(24)}"
         self.variables: dict[str, str] = {}

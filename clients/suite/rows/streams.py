@@ -1,10 +1,29 @@
 from __future__ import annotations
 
-from shop import Shop, bearer, row
-from wire import until
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from shop import Session, Shop, bearer, row
+from wire import Exchange, until
 
 # The rules allow two seconds. The rest is for a busy machine, and is far below the five minutes of a JWT.
 SOON_SECONDS = 10.0
+
+
+@contextmanager
+def open_events(shop: Shop, session: Session) -> Iterator[Exchange]:
+    """Opens the event stream with only a JWT, and waits for the first events."""
+    with shop.send("GET /events", bearer(session.jwt)) as events:
+        events.head().expect(200)
+        expect_events(events, 2)
+        yield events
+
+
+def expect_events(events: Exchange, count: int) -> None:
+    while count:
+        line = events.stream.readline()
+        assert line, "the stream of an active session ended"
+        count -= b"admin" in line
 
 
 @row("sessions")
@@ -40,6 +59,23 @@ def event_stream_ends_with_its_session(shop: Shop) -> None:
         shop.revoke()
         for events in (by_cookie, by_jwt):
             events.ends_properly(SOON_SECONDS)
+
+
+@row("streams")
+def jwt_stream_ends_on_revocation(shop: Shop) -> None:
+    with open_events(shop, shop.start()) as revoked, open_events(shop, shop.start(shop.user + "-other")) as other:
+        shop.revoke()
+        revoked.ends_properly(SOON_SECONDS)
+        expect_events(other, 10)
+
+
+@row("streams")
+def jwt_stream_ends_on_session_change(shop: Shop) -> None:
+    session = shop.start()
+    with open_events(shop, session) as changed, open_events(shop, shop.start()) as other:
+        shop.demote(session)
+        changed.ends_properly(SOON_SECONDS)
+        expect_events(other, 10)
 
 
 @row("sessions")
