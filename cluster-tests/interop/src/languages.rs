@@ -65,7 +65,6 @@ fn evaluate(ran: Result<String, ExampleResult>) -> Result<(), ExampleResult> {
 }
 
 fn with(given: &ProgramEnvironment, mut command: Command) -> Result<String, ExampleResult> {
-    command.env("AUDIENCE", "curfew");
     printed_by(command.env("ISSUER", &given.issuer).env("JWT", &given.jwt))
 }
 
