@@ -14,8 +14,8 @@ export interface Settings {
   nodes?: string | readonly string[] | undefined;
   /** The API key. Default: `CURFEW_API_KEY`, or the contents of the file in `CURFEW_KEY_FILE`. */
   apiKey?: string | undefined;
-  /** The issuer of the JWTs. Default: `CURFEW_ISSUER`, or the issuer that a node reports. */
-  issuer?: string | undefined;
+  /** The accepted issuers, as an array or a comma-separated string. Default: `CURFEW_ISSUER`, or the issuer that a node reports. */
+  issuer?: string | readonly string[] | undefined;
   /** The name that a JWT's `aud` claim must contain. Default: `CURFEW_AUDIENCE`, or `curfew` if it is unset. */
   audience?: string | undefined;
   /** How long a JWT is accepted after it expires, to allow for clock skew: 0 to 10 seconds. Default: 5. */
@@ -30,8 +30,8 @@ export interface Settings {
 export interface ResolvedSettings {
   readonly nodes: readonly URL[];
   readonly apiKey: string;
-  /** `null`: ask a node. */
-  readonly issuer: string | null;
+  /** If empty, the verifier asks a node for the issuer. */
+  readonly issuers: readonly string[];
   readonly audience: string;
   readonly leewaySeconds: number;
   readonly timeoutMs: number;
@@ -55,7 +55,7 @@ export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv 
   const resolved = {
     nodes: readNodes(settings.nodes ?? clean(env.CURFEW_URL)),
     apiKey: isReal ? readApiKey(settings.apiKey, env) : "",
-    issuer: clean(settings.issuer) ?? clean(env.CURFEW_ISSUER) ?? null,
+    issuers: readIssuers(settings.issuer) ?? readIssuers(env.CURFEW_ISSUER) ?? [],
     audience: clean(settings.audience) ?? clean(env.CURFEW_AUDIENCE) ?? "curfew",
     leewaySeconds: readNumber("leewaySeconds", settings.leewaySeconds ?? 5, 0, 10),
     timeoutMs: readNumber("timeoutMs", settings.timeoutMs ?? 10_000, 1, 86_400_000),
@@ -72,7 +72,7 @@ function checkShape(settings: unknown): void {
   }
   if (checked.has(settings)) return;
   for (const [name, value] of Object.entries(settings)) {
-    const texts: unknown[] = name === "nodes" ? [value].flat() : ["apiKey", "issuer", "audience"].includes(name) ? [value] : [];
+    const texts: unknown[] = ["nodes", "issuer"].includes(name) ? [value].flat() : ["apiKey", "audience"].includes(name) ? [value] : [];
     if (texts.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a string`);
     if (!NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; the valid settings are ${NAMES.join(", ")}`);
   }
@@ -84,6 +84,14 @@ function clean(value: string | undefined): string | undefined {
   const text = value?.replace(/^\uFEFF/, "").trim();
   const unquoted = text?.replace(/^(["'])(.*)\1$/s, "$2").trim();
   return unquoted === "" ? undefined : unquoted;
+}
+
+/** Returns `undefined` if the setting is unset or blank. */
+export function readIssuers(setting: Settings["issuer"]): string[] | undefined {
+  const entries = typeof setting === "string" ? clean(setting)?.split(",") : setting;
+  const issuers = entries?.map((entry) => clean(entry)?.replace(/^["']|["']$/g, "") ?? "").filter(Boolean);
+  if (issuers?.length === 0) throw new SettingsError("the list of issuers is empty; specify at least one, or remove the setting");
+  return issuers;
 }
 
 function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {

@@ -20,7 +20,7 @@ export interface StandInCall {
 export interface FedVerifier {
   readonly core: Core;
   readonly watches: News;
-  readonly issuer: string | null;
+  readonly issuers: readonly string[];
   readonly audience: string;
   readonly changed: () => void;
 }

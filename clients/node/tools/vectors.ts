@@ -51,7 +51,7 @@ class Run {
     const clock: Clock = { bootUs: () => this.#clock.bootUs, wallMs: () => this.#clock.wallMs, slept: () => [0, 0] };
     this.#scenario = scenario;
     this.#pieceBytes = pieceBytes;
-    this.#core = new Core({ issuer, audience, leewayMs: leeway_seconds * 1000 }, clock);
+    this.#core = new Core({ issuers: [issuer], audience, leewayMs: leeway_seconds * 1000 }, clock);
     this.#tracker = new Tracker(this.#core);
   }
 

@@ -1,5 +1,6 @@
 /** Signs the fake cluster's JWTs and notifies its verifiers of keys and revocations, without timers or sockets. */
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
+import { readIssuers } from "../settings.js";
 import type { FedVerifier } from "../stand-in.js";
 import { readKeys } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/memory.js";
@@ -20,7 +21,7 @@ export class Feed {
   readonly #verifiers = new Set<FedVerifier>();
   #revocations: Revocation[] = [];
   #isAvailable = true;
-  #issuer = process.env.CURFEW_ISSUER ?? "https://stand-in.invalid";
+  #issuer = readIssuers(process.env.CURFEW_ISSUER)?.[0] ?? "https://stand-in.invalid";
 
   get isAvailable(): boolean {
     return this.#isAvailable;
@@ -36,7 +37,7 @@ export class Feed {
     const { core } = verifier;
     this.#verifiers.add(verifier);
     signal.addEventListener("abort", () => this.#verifiers.delete(verifier), { once: true });
-    this.#issuer = verifier.issuer ?? this.#issuer;
+    if (!verifier.issuers.includes(this.#issuer)) this.#issuer = verifier.issuers[0] ?? this.#issuer;
     for (const each of this.#verifiers) each.core.setIssuer(this.#issuer);
     core.remember(this.#revocations, core.clock.read());
     this.#connect(verifier);

@@ -27,8 +27,8 @@ const LONG_STALE_US = 10_000_000;
 
 /** What a verifier expects of each JWT. */
 export interface Expected {
-  /** `null` until a node has said it. */
-  issuer: string | null;
+  /** If empty, the verifier accepts the issuer that a node reports. */
+  readonly issuers: readonly string[];
   readonly audience: string;
   readonly leewayMs: number;
 }
@@ -60,7 +60,7 @@ export class Core {
   constructor(expected: Expected, clock: Clock, memory = new Memory()) {
     this.memory = memory;
     this.#expected = expected;
-    this.#issuers = expected.issuer === null ? [] : [expected.issuer];
+    this.#issuers = expected.issuers;
     this.clock = new WatchedClock(clock);
   }
 
@@ -236,7 +236,7 @@ export class Core {
 
   /** Stores the issuer that a node told. The one before stays accepted, because its JWTs live on. */
   setIssuer(issuer: string): void {
-    if (this.#expected.issuer !== null || this.#issuers[0] === issuer) return;
+    if (this.#expected.issuers.length > 0 || this.#issuers[0] === issuer) return;
     this.#issuers = [issuer, ...this.#issuers.slice(0, 1)];
   }
 

@@ -50,11 +50,11 @@ export class Verifier {
   /** Throws if a setting is wrong, or if there is no API key. The key needs the scope `revocations:read`. */
   constructor(settings: Settings = {}) {
     const resolved = resolveSettings(settings);
-    const { issuer, audience, leewaySeconds, timeoutMs, nodes } = resolved;
+    const { issuers, audience, leewaySeconds, timeoutMs, nodes } = resolved;
     const { signal } = this.#closing;
     const inMemory = standIn();
     this.#timeoutMs = timeoutMs;
-    this.#core = new Core({ issuer, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
+    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
     this.#caller = new Caller(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
@@ -73,9 +73,9 @@ export class Verifier {
       },
     };
     this.#follower = new Follower({ core: this.#core, tracker, caller: this.#caller, heard: changed }, nodes, events, signal);
-    this.#keyRefresher = new KeyRefresher(this.#core, this.#caller, () => this.#follower.nodes.all, issuer === null, changed);
+    this.#keyRefresher = new KeyRefresher(this.#core, this.#caller, () => this.#follower.nodes.all, issuers.length === 0, changed);
     if (inMemory !== null) {
-      inMemory.addVerifier({ core: this.#core, watches: this.#watches, issuer, audience, changed }, signal);
+      inMemory.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, changed }, signal);
       return;
     }
     void this.#follower.run();

@@ -52,7 +52,7 @@ test("no caller can change what later callers see", () => {
 test("a full memory makes room only by what is over", () => {
   const clock = { bootUs: 0 };
   const clocks = { bootUs: () => clock.bootUs, wallMs: () => clock.bootUs / 1000, slept: () => [0, 0] as const };
-  const core = new Core({ issuer: "", audience: "", leewayMs: 5_000 }, clocks, new Memory(2));
+  const core = new Core({ issuers: [""], audience: "", leewayMs: 5_000 }, clocks, new Memory(2));
   const remember = (letters: string): boolean => {
     const revocations = letters.split(" ").map((letter) => ({ scope: "session", sessionId: sessionId(letter), keepMs: 1_000 }) as const);
     return core.remember(revocations, core.clock.read());

@@ -14,7 +14,7 @@ function urls(nodes: Settings["nodes"], env: NodeJS.ProcessEnv = {}): string[] {
 
 test("the environment and the defaults stand in for what is absent", () => {
   const { nodes, ...rest } = resolveSettings({}, { CURFEW_API_KEY: apiKey });
-  assert.deepEqual(rest, { apiKey, issuer: null, audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null });
+  assert.deepEqual(rest, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null });
   assert.deepEqual(nodes.map(String), ["http://127.0.0.1:7400/"]);
   assert.deepEqual(urls(undefined, { CURFEW_URL: "http://a:1, https://b  http://[::1]:3/" }), ["http://a:1", "https://b", "http://[::1]:3"]);
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);
@@ -77,4 +77,14 @@ test("a wrong setting is refused with a hint, and without its secrets", () => {
   }
   assert.throws(() => resolveSettings({}, {}), { name: "ApiKeyRefused", code: "api_key_missing", message: /curfew applications add/ });
   assert.throws(() => new Client({ apiKey: "" }), ApiKeyRefused);
+});
+
+test("issuers are an array or a comma-separated string", () => {
+  const issuers = ["https://old.example", "https://new.example/"];
+  for (const text of [issuers.join(), `\uFEFF"${issuers.join(" , ")},"\r\n`, `"${issuers.join('","')}"`]) {
+    assert.deepEqual(resolveSettings({ apiKey }, { CURFEW_ISSUER: text }).issuers, issuers);
+    assert.deepEqual(resolveSettings({ apiKey, issuer: text }, {}).issuers, issuers);
+  }
+  assert.deepEqual(resolveSettings({ apiKey, issuer: issuers }, { CURFEW_ISSUER: "ignored" }).issuers, issuers);
+  for (const issuer of [[], [""], " , ", [1], 1]) assert.throws(() => resolveSettings({ apiKey, issuer } as Settings, {}), SettingsError);
 });

@@ -25,7 +25,7 @@ export class TestVerifier {
   constructor() {
     const { clock } = this;
     const clocks = { bootUs: () => clock.bootMs * 1000, wallMs: () => clock.wallMs, slept: () => [clock.sleptMs, clock.sleptMs] as const };
-    this.core = new Core({ issuer: "https://id.example.com", audience: "curfew", leewayMs: 5_000 }, clocks);
+    this.core = new Core({ issuers: ["https://id.example.com"], audience: "curfew", leewayMs: 5_000 }, clocks);
     this.watches = new Watches(this.core);
     this.tracker = new Tracker(this.core, this.watches);
     this.core.keyRequests.begun();

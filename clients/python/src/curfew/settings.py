@@ -10,7 +10,7 @@ import os
 import re
 import ssl
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -39,8 +39,10 @@ class SettingsOptions(TypedDict, total=False):
     """The node URLs. Default: ``CURFEW_URL``, or ``http://127.0.0.1:7400`` if it is unset."""
     api_key: str | None
     """The API key. Default: ``CURFEW_API_KEY``, or the contents of the file in ``CURFEW_KEY_FILE``."""
-    issuer: str | None
-    """The issuer of the JWTs. Default: ``CURFEW_ISSUER``, or the issuer that a node reports."""
+    issuer: str | Sequence[str] | None
+    """The accepted issuers, as a list or a comma-separated string.
+    Default: ``CURFEW_ISSUER``, or the issuer that a node reports.
+    """
     audience: str | None
     """The name that a JWT's ``aud`` claim must contain. Default: ``CURFEW_AUDIENCE``, or ``curfew`` if it is unset."""
     leeway_seconds: int
@@ -64,6 +66,7 @@ class Settings:
     leeway_seconds: int
     timeout: float
     ca: str | None = field(repr=False)
+    other_issuers: tuple[str, ...] = ()
 
     @classmethod
     def load(cls, **options: Unpack[SettingsOptions]) -> Settings:
@@ -75,10 +78,12 @@ class Settings:
         """
         check_options(options)
         is_real = _process.stand_in is None
+        issuers = _issuers(options.get("issuer")) or _issuers(os.environ.get("CURFEW_ISSUER"))
         settings = cls(
             nodes=_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
             api_key=_api_key(options.get("api_key")),
-            issuer=_text(options.get("issuer")) or _text(os.environ.get("CURFEW_ISSUER")) or None,
+            issuer=issuers[0] if issuers else None,
+            other_issuers=issuers[1:],
             audience=_text(options.get("audience")) or _text(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
             leeway_seconds=options.get("leeway_seconds", 5),
             timeout=float(options.get("timeout", 10.0)),
@@ -108,7 +113,8 @@ def check_options(options: Mapping[str, Any]) -> None:
         raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
     if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
         raise wrong_setting("timeout must be more than 0 seconds")
-    for name in ("api_key", "issuer", "audience", "ca"):
+    _issuers(options.get("issuer"))
+    for name in ("api_key", "audience", "ca"):
         if not isinstance(options.get(name), (str, type(None))):
             raise wrong_setting(f"{name} must be a string")
     if (nodes := options.get("nodes")) and not isinstance(nodes, Iterator):  # An iterator can be read only once.
@@ -125,6 +131,19 @@ def _text(value: str | None) -> str:
     text = (value or "").strip().removeprefix("\ufeff").strip()
     quoted = len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'"
     return _text(text[1:-1]) if quoted else text
+
+
+def _issuers(setting: object) -> tuple[str, ...]:
+    """Returns an empty tuple if the setting is unset or blank."""
+    if setting is None or (isinstance(setting, str) and not _text(setting)):
+        return ()
+    entries = _text(setting).split(",") if isinstance(setting, str) else setting
+    if not isinstance(entries, Sequence) or not all(isinstance(entry, str) for entry in entries):
+        raise wrong_setting("issuer must be a string or a list of strings")
+    issuers = tuple(filter(None, (_text(entry).strip("\"'") for entry in entries)))
+    if not issuers:
+        raise wrong_setting("the list of issuers is empty; specify at least one, or remove the setting")
+    return issuers
 
 
 def key_is_missing() -> ApiKeyRefused:

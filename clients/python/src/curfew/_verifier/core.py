@@ -59,9 +59,16 @@ class Seen:
 class Core:
     """What a verifier knows, and its verdicts."""
 
-    def __init__(self, issuer: str | None, audience: str, leeway_seconds: int, clocks: Clocks) -> None:
+    def __init__(
+        self,
+        issuer: str | None,
+        audience: str,
+        leeway_seconds: int,
+        clocks: Clocks,
+        other_issuers: tuple[str, ...] = (),
+    ) -> None:
         self.learns_issuer = issuer is None
-        self.issuers: tuple[str, ...] = () if issuer is None else (issuer,)
+        self.issuers: tuple[str, ...] = () if issuer is None else (issuer, *other_issuers)
         self.audience = audience
         self.leeway_ms = leeway_seconds * 1000
         self.lease: Lease = NO_LEASE

@@ -43,7 +43,7 @@ class Feed:
 
     def __init__(self, settings: Settings, clocks: Clocks) -> None:
         self.clocks = clocks
-        self.core = Core(settings.issuer, settings.audience, settings.leeway_seconds, clocks)
+        self.core = Core(settings.issuer, settings.audience, settings.leeway_seconds, clocks, settings.other_issuers)
         self.watches = Watches(self.core)
         self.tracker = Tracker(self.core, self.watches)
         self.lock = threading.Lock()
