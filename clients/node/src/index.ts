@@ -1,12 +1,13 @@
 export * from "./errors.js";
 export type { Settings } from "./settings.js";
 export { Client } from "./client/client.js";
-export type { ApiRequest, AuthenticatedSession, CallOptions, ListOptions, StartedSession, VisitorSession, WriteOptions } from "./client/client.js";
+export type { ApiRequest, AuthenticatedSession, CallOptions, ListOptions, RotatingSession, StartedSession, VisitorSession, WriteOptions } from "./client/client.js";
 export type {
   AuthenticateRequest,
   ChangeRequest,
   FactorRequest,
   FactorShape as Factor,
+  RefreshRequest,
   RevokeRequest,
   SessionAnswer,
   SessionShape as Session,

@@ -80,8 +80,8 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
           return await handler(request, session, context);
         } catch (error) {
           // `redirect()` of Next.js throws, and then only cookies in its store count.
-          const cookie = error instanceof CurfewError ? null : session.cookieAtBegin();
-          if (cookie !== null) setNextCookie(await cookies(), cookie);
+          const changes = error instanceof CurfewError ? [] : session.cookiesAtBegin();
+          for (const cookie of changes) setNextCookie(await cookies(), cookie);
           throw error;
         }
       },

@@ -13,7 +13,7 @@ import { SettingsError } from "./errors.js";
 import { slot } from "./stand-in.js";
 import { TestCluster } from "./testing/cluster.js";
 
-export type { TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";
+export type { RotatingTestLogin, TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";
 export { startNode, type NodeOptions, type RunningNode } from "./testing/node.js";
 
 if (process.env.NODE_ENV === "production") {

@@ -17,6 +17,7 @@ FILE = Path(__file__).parents[1] / "src" / "curfew" / "types.py"
 OPERATIONS = [
     ("/v1/sessions", "post"),
     ("/v1/sessions/authenticate", "post"),
+    ("/v1/sessions/refresh", "post"),
     ("/v1/sessions/{session_id}", "get"),
     ("/v1/sessions/{session_id}", "patch"),
     ("/v1/sessions/revoke", "post"),

@@ -46,7 +46,7 @@ export interface components {
             max_factor_age_seconds?: number | null;
             /** @description The minimum assurance level. If the session has not reached it, the node returns 401 `reauthentication_required`. */
             required_acr?: components["schemas"]["AcrName"] | null;
-            /** @description An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows. */
+            /** @description An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows. The JWT of a session with rotation is validated, but never exchanged. */
             session_jwt?: string | null;
             session_token?: string | null;
             /** @description If `true` and the session has data, the response includes `data` and `data_version`. The node then checks with a quorum first, unless you specify `consistency`. */
@@ -145,6 +145,11 @@ export interface components {
             title: string;
             type: string;
         };
+        /** @description The refresh token to exchange. */
+        RefreshRequest: {
+            /** @description The most recent refresh token that the client has received. */
+            refresh_token: string;
+        };
         /** @description The sessions to revoke, and options. */
         RevokeRequest: {
             /**
@@ -206,6 +211,8 @@ export interface components {
              */
             older_verifiers?: number | null;
             position?: string;
+            /** @description Takes the place of `session_token` in a session with rotation. A refresh includes it only if there is a successor; otherwise, keep the current token. */
+            refresh_token?: string | null;
             session: components["schemas"]["SessionShape"];
             /** @description Omitted for an anonymous session. */
             session_jwt?: string | null;
@@ -237,6 +244,11 @@ export interface components {
             last_seen_at: string;
             /** @description Included only if the session was revoked. */
             revoked?: components["schemas"]["RevokedShape"] | null;
+            /**
+             * @description Whether the session uses refresh token rotation.
+             * @default false
+             */
+            rotation: boolean;
             session_id: string;
             started_at: string;
             /** @description `active`, `expired` or `revoked`. */
@@ -311,11 +323,13 @@ export interface components {
              */
             idle_timeout_seconds?: number | null;
             /**
-             * @description The session token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
+             * @description The session token or refresh token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *
              *     This field requires the additional scope `sessions:revoke`, and the call is recorded in the audit log. While any member runs an earlier release, the node returns 400.
              */
             replaces_token?: string | null;
+            /** @description If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with `session_token` or `actor`. While any member runs an earlier release, the node returns 400. */
+            rotation?: boolean | null;
             /**
              * @description A custom session token, such as your web framework's session ID. It must be randomly generated and consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.
              *
@@ -451,6 +465,7 @@ export type FactorShape = components['schemas']['FactorShape'];
 export type NodeProgress = components['schemas']['NodeProgress'];
 export type Nodes = components['schemas']['Nodes'];
 export type Problem = components['schemas']['Problem'];
+export type RefreshRequest = components['schemas']['RefreshRequest'];
 export type RevokeRequest = components['schemas']['RevokeRequest'];
 export type RevokedShape = components['schemas']['RevokedShape'];
 export type SessionAnswer = components['schemas']['SessionAnswer'];

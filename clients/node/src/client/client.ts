@@ -1,4 +1,4 @@
-import type { AuthenticateRequest, ChangeRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
+import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
 import { NodeCaller } from "./caller.js";
 import { checkIdToken } from "./id-token.js";
 import { resolveSettings, type Settings } from "../settings.js";
@@ -38,6 +38,8 @@ export interface ApiRequest extends WriteOptions {
 export type VisitorSession = SessionAnswer & { session_token: string };
 /** A session that has just started, with both credentials. */
 export type StartedSession = SessionAnswer & { session_token: string; session_jwt: string; jwt_expires_at: string };
+/** A new session with refresh token rotation. It has no session token. */
+export type RotatingSession = Omit<StartedSession, "session_token"> & { refresh_token: string };
 /** An active session with a fresh JWT. An anonymous session, whose `user_id` is `null`, has no JWT. */
 export type AuthenticatedSession = SessionAnswer & { session_jwt: string; jwt_expires_at: string };
 
@@ -60,11 +62,13 @@ export class Client {
     this.#caller = new NodeCaller(resolveSettings(settings));
   }
 
+  /** Creates a session with refresh token rotation. The response contains `refresh_token` instead of `session_token`. */
+  async start(request: StartRequest & { user_id: string; rotation: true }, options?: WriteOptions): Promise<RotatingSession>;
   /** Creates a session. Store its `session_token` in the user's cookie, because only this response contains it. */
   async start(request: StartRequest & { user_id: string }, options?: WriteOptions): Promise<StartedSession>;
   /** Without `user_id`, creates an anonymous session. */
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
-  async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession> {
+  async start(request: StartRequest, options?: WriteOptions): Promise<SessionAnswer> {
     checkIdToken("start: id_token", request.id_token);
     return this.#write("POST", "/v1/sessions", request, options);
   }
@@ -73,6 +77,15 @@ export class Client {
   async authenticate(request: AuthenticateRequest, options?: WriteOptions): Promise<AuthenticatedSession> {
     const isWrite = request.extend_seconds != null;
     const call = { method: "POST", path: "/v1/sessions/authenticate", body: request, isWrite };
+    return (await this.#caller.call({ ...call, ...options })) as AuthenticatedSession;
+  }
+
+  /**
+   * Exchanges a refresh token for a JWT. If the response contains a `refresh_token`, it replaces the one that you sent.
+   * Safe to retry.
+   */
+  async refresh(request: RefreshRequest, options?: CallOptions): Promise<AuthenticatedSession> {
+    const call = { method: "POST", path: "/v1/sessions/refresh", body: request, isWrite: false };
     return (await this.#caller.call({ ...call, ...options })) as AuthenticatedSession;
   }
 

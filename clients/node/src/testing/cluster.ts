@@ -3,13 +3,15 @@ import { idTokenMember } from "../client/id-token.js";
 import type { HttpResponse } from "../http/http.js";
 import type { FedVerifier, StandInCall } from "../stand-in.js";
 import type { Clock } from "../verifier/clock.js";
+import { DELIVERY_ATTRIBUTE } from "../web/cookies/refresh-tokens.js";
+import { REFRESH_SUFFIX } from "../web/cookies/session-cookie.js";
 import type { LoginOptions } from "../web/session.js";
 import { Feed } from "./feed.js";
 import { respond } from "./routes.js";
 import { Store } from "./store.js";
 
 /** Options for a test login: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds`, and other HTTP API fields. */
-export type TestLoginOptions = Omit<LoginOptions, "actor">;
+export type TestLoginOptions = Omit<LoginOptions, "actor" | "rotation">;
 
 /** A session of a test, with all its credentials. */
 export interface TestLogin {
@@ -23,6 +25,15 @@ export interface TestLogin {
   readonly headers: { cookie: string };
 }
 
+/** A test session with refresh token rotation. `cookie` contains the refresh token, and `headers` contains the JWT. */
+export interface RotatingTestLogin extends Omit<TestLogin, "sessionToken" | "headers"> {
+  readonly refreshToken: string;
+  readonly headers: { authorization: string };
+}
+
+/** One session, or a user ID that stands for all of that user's sessions. */
+type Selector = TestLogin | RotatingTestLogin | string;
+
 /** An in-memory cluster. Its methods take effect immediately. */
 export class TestCluster {
   readonly #feed = new Feed();
@@ -32,29 +43,39 @@ export class TestCluster {
   /** @internal It follows the fake timers of a test runner, and never jumps. */
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
 
+  /** Starts a session with refresh token rotation. */
+  login(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): RotatingTestLogin;
   /** Starts a session, as if the user had logged in with another browser. */
-  login(userId: string, { factors = [], idToken, ...members }: TestLoginOptions = {}): TestLogin {
+  login(userId: string, options?: TestLoginOptions): TestLogin;
+  login(userId: string, { factors = [], idToken, rotation, ...members }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
     if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
     const verified = factors.map((it) => (typeof it === "string" ? { method: it } : it));
-    const stored = this.#store.start({ ...members, ...idTokenMember(idToken), user_id: userId, factors: verified });
+    const rotating = rotation && { rotation: true, attributes: { ...members.attributes, [DELIVERY_ATTRIBUTE]: rotation } };
+    const stored = this.#store.start({ ...members, ...rotating, ...idTokenMember(idToken), user_id: userId, factors: verified });
+    const login = { userId, sessionId: stored.session.session_id, jwt: this.#feed.sign(stored) };
+    if (stored.rotation !== null) {
+      const refreshToken = stored.rotation.firstToken;
+      const cookie = [...this.#cookieNames].map((name) => `${name}${REFRESH_SUFFIX}=${refreshToken}`).join("; ");
+      return { ...login, refreshToken, cookie, headers: { authorization: `Bearer ${login.jwt}` } };
+    }
     const cookie = [...this.#cookieNames].map((name) => `${name}=${stored.token}`).join("; ");
-    return { userId, sessionId: stored.session.session_id, sessionToken: stored.token, jwt: this.#feed.sign(stored), cookie, headers: { cookie } };
+    return { ...login, sessionToken: stored.token, cookie, headers: { cookie } };
   }
 
   /** Revokes one session, or all sessions of the user with this ID. */
-  revoke(which: TestLogin | string): void {
+  revoke(which: Selector): void {
     for (const stored of this.#active(which)) this.#store.revoke(stored, null);
   }
 
   /** Changes one session, or all sessions of the user with this id, as `apply: "now"` does. */
-  change(which: TestLogin | string, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
+  change(which: Selector, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
     const sessions = this.#active(which);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
     for (const stored of sessions) this.#store.change(stored, { ...changes, apply: "now" });
   }
 
   /** Whether this session is active, or the user with this id has an active one. */
-  isLoggedIn(which: TestLogin | string): boolean {
+  isLoggedIn(which: Selector): boolean {
     return this.#active(which).length > 0;
   }
 
@@ -90,7 +111,7 @@ export class TestCluster {
     this.#cookieNames.add(name);
   }
 
-  #active(which: TestLogin | string): ReturnType<Store["active"]> {
+  #active(which: Selector): ReturnType<Store["active"]> {
     return this.#store.active().filter(({ session }) => (typeof which === "string" ? session.user_id === which : session.session_id === which.sessionId));
   }
 }

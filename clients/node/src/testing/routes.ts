@@ -26,7 +26,12 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
   switch (`${method} ${id === "" ? path : path.replace(/^(\/v1\/\w+\/)[^/]+/, "$1{id}")}`) {
     case "POST /v1/sessions": {
       const stored = store.start(body);
-      return { ...withJwt(feed, stored), session_token: stored.token };
+      return { ...withJwt(feed, stored), ...tokenOf(stored) };
+    }
+    case "POST /v1/sessions/refresh": {
+      checkMembers(body, ["refresh_token"]);
+      const [stored, successor] = store.refresh("refresh_token" in body ? body.refresh_token : null);
+      return { ...withJwt(feed, stored), ...successor };
     }
     case "POST /v1/sessions/authenticate":
       return authenticate(store, feed, body);
@@ -42,7 +47,7 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
       const stored = found(store.active().find(({ session }) => session.session_id === id));
       const before = stored.token;
       store.change(stored, body);
-      return { session: stored.session, ...(stored.token === before ? {} : { session_token: stored.token }) };
+      return { session: stored.session, ...(stored.token === before ? {} : tokenOf(stored)) };
     }
     case "DELETE /v1/sessions/{id}":
       return revoke(store, { session_id: id });
@@ -67,6 +72,7 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
 function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): object {
   checkMembers(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds"]);
   const stored = store.require(request);
+  const unchanged = stored.rotation && echoJwt(stored, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
   if (stored.session.user_id !== null) checkStepUp(readJwt(feed.sign(stored)).claims, stepUp, Date.now);
   if (request.extend_seconds != null) {
@@ -74,7 +80,19 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
     const endMs = Math.max(Date.parse(stored.session.expires_at), nowMs + request.extend_seconds * 1000);
     Object.assign(stored.session, { last_seen_at: new Date(nowMs).toISOString(), expires_at: new Date(endMs).toISOString() });
   }
-  return withJwt(feed, stored);
+  return unchanged ?? withJwt(feed, stored);
+}
+
+/** A rotating session's JWT is validated but never renewed. */
+function echoJwt({ session, change }: Stored, jwt: string): object {
+  const { claims, expiresAt } = readJwt(jwt);
+  if (expiresAt.getTime() <= Date.now()) throw refuse(401, "jwt_too_old_to_refresh", "the JWT has expired; use the refresh token");
+  if ((claims.curfew_change ?? 0) < change) throw refuse(401, "session_changed", "the session has changed; use the refresh token");
+  return { session, session_jwt: jwt, jwt_expires_at: expiresAt.toISOString() };
+}
+
+function tokenOf({ token, rotation }: Stored): object {
+  return rotation === null ? { session_token: token } : { refresh_token: rotation.firstToken };
 }
 
 function revoke(store: Store, request: RevokeRequest): object {

@@ -2,22 +2,26 @@
 import { randomBytes } from "node:crypto";
 import type { ActorRequest, ChangeRequest, FactorRequest, FactorShape, SessionShape, StartRequest } from "../client/api.js";
 import { RequestRefused } from "../errors.js";
+import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN } from "../web/identity/refusals.js";
 import type { Feed } from "./feed.js";
+import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
 /** Longer than a JWT lives. */
 const KEEP_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_MEMBERS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token"];
+const START_MEMBERS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation"];
 
 type Members = Record<string, unknown>;
 
 export interface Stored {
   readonly session: SessionShape;
+  /** Never revealed if the session rotates. */
   token: string;
+  rotation: Rotation | null;
   /** The log indexes of the start, and of the last change at once. */
   readonly rev: number;
   change: number;
@@ -48,11 +52,26 @@ export class Store {
 
   find({ session_id, session_token, session_jwt }: Omit<ActorRequest, "reason">): Stored | undefined {
     const id = session_id ?? (session_jwt != null && this.#feed.hasSigned(session_jwt) ? peekClaims(session_jwt)?.sid : null);
-    return this.all().find(({ session, token }) => session.session_id === id || token === session_token);
+    return this.all().find(({ session, token, rotation }) => session.session_id === id || token === session_token || rotation?.owns(session_token));
   }
 
   /** The active session of a credential. Throws what a node answers. */
   require(credential: Omit<ActorRequest, "reason">): Stored {
+    if (isRefreshToken(credential.session_token)) throw refuse(401, "token_invalid", "a refresh token is not a session token");
+    return this.#requireActive(credential);
+  }
+
+  /** Applies the rotation rules, and revokes the session if the token was reused. */
+  refresh(token: unknown): [Stored, { refresh_token?: string }] {
+    if (!isRefreshToken(token)) throw refuse(401, "token_invalid", "the refresh token is malformed");
+    const stored = this.#requireActive({ session_token: token });
+    const outcome = stored.rotation?.refresh(token);
+    if (typeof outcome === "object") return [stored, outcome];
+    this.revoke(stored, "refresh token reused");
+    throw refuse(401, "refresh_token_reused", "the refresh token was reused, so the session was revoked");
+  }
+
+  #requireActive(credential: Omit<ActorRequest, "reason">): Stored {
     const stored = this.find(credential);
     if (stored === undefined) throw refuse(401, credential.session_jwt == null ? "session_not_found" : "token_invalid", "no session has this credential");
     if (stored.session.status !== "active") throw refuse(401, `session_${stored.session.status}`, `the session is ${stored.session.status}`);
@@ -62,6 +81,7 @@ export class Store {
   start(request: StartRequest & { replaces_token?: string | null }): Stored {
     checkMembers(request, START_MEMBERS);
     if (request.id_token != null && request.user_id == null) throw refuse(400, "invalid_field", "id_token is for a login; send it with user_id");
+    if (request.rotation && (request.user_id == null || request.actor)) throw refuse(400, "invalid_field", "rotation requires user_id and excludes actor");
     if (this.#sessions.size >= SESSIONS_MAX) throw lacks(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw refuse(400, "invalid_field", "ttl_seconds is out of range");
@@ -77,11 +97,12 @@ export class Store {
       factors: (request.factors ?? []).map(toFactor),
       audience: request.audience ?? this.#feed.audience,
       version: 1,
+      rotation: request.rotation === true,
       ...(staff ? { actor: { user_id: staff.user_id ?? "", session_id: staff.session_id, reason: request.actor?.reason ?? "" } } : {}),
     };
     const earlier = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
     if (earlier !== undefined) this.revoke(earlier, NEW_LOGIN);
-    const stored = { session, token: newToken(), rev: ++this.index, change: 0 };
+    const stored = { session, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, rev: ++this.index, change: 0 };
     this.#sessions.set(session.session_id, stored);
     return stored;
   }
@@ -95,6 +116,7 @@ export class Store {
     if (request.add_factor) {
       session.factors.push(toFactor(request.add_factor));
       stored.token = newToken();
+      stored.rotation &&= new Rotation(session.started_at);
     }
     if (request.apply !== "now") return;
     stored.change = ++this.index;

@@ -6,6 +6,11 @@ import type { Shown } from "./identity/identify.js";
 import { NEW_LOGIN } from "./identity/refusals.js";
 import type { Services } from "./services.js";
 
+/** Describes a refresh token as a credential to revoke. For that purpose, nodes accept it as a session token. */
+export function asShown(refreshToken: string): Shown {
+  return { credential: { kind: "token", value: refreshToken }, isCookie: true, state: "unknown", sessionId: null };
+}
+
 /** Ends each session that may be active, or throws. */
 export async function endShown(services: Services, shown: readonly Shown[], reason: string): Promise<void> {
   const ended = new Set<string>();

@@ -22,21 +22,21 @@ export interface HeadChanges {
   readonly error: CurfewError | null;
   /** `null` removes a header. */
   readonly headers: Readonly<Record<string, string | null>>;
-  /** A further `Set-Cookie`. */
-  readonly cookie: string | null;
+  /** Additional `Set-Cookie` headers. */
+  readonly cookies: readonly string[];
 }
 
 /** What has happened in the handler. */
 interface Use {
-  readonly cookie: Cookie | null;
-  /** Also true if the framework has copied the cookie from another response. */
-  readonly hasCookie: boolean;
+  readonly cookies: readonly Cookie[];
+  /** Whether the response changes a cookie or contains a token, in which case no cache may store it. */
+  readonly hasCredential: boolean;
   readonly wasRead: boolean;
   readonly hadUser: boolean;
   readonly error: CurfewError | null;
 }
 
-export function headChanges({ status, header }: Head, { cookie, hasCookie, wasRead, hadUser, error }: Use): HeadChanges {
+export function headChanges({ status, header }: Head, { cookies, hasCredential, wasRead, hadUser, error }: Use): HeadChanges {
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
   if (wasRead) headers.vary = withSession(header("vary"));
@@ -44,11 +44,11 @@ export function headChanges({ status, header }: Head, { cookie, hasCookie, wasRe
   if (error !== null && (status === 500 || status === error.status)) {
     for (const [name, value] of Object.entries(headersOf(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
   }
-  if (hasCookie) {
+  if (hasCredential) {
     headers["cache-control"] = "no-store";
     for (const name of OTHER_CACHE_HEADERS) headers[name] = null;
   }
-  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookie: cookie && setCookie(cookie) };
+  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookies: cookies.map(setCookie) };
 }
 
 /** Whether the application means a response for shared caches. One that has not read the session needs no `public` for that. */

@@ -10,6 +10,7 @@ export interface Services {
   readonly verifier: Verifier;
   readonly checker: SessionChecker;
   readonly cookie: SessionCookie;
+  readonly refreshCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
   /** The audience of the sessions that a login starts, if the application has one of its own. */
   readonly loginDefaults: { readonly audience?: string[] };

@@ -1,15 +1,17 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import { idTokenMember } from "../client/id-token.js";
-import { CurfewError, LoginRequired, Refused } from "../errors.js";
+import { CurfewError, LoginRequired, Refused, Unavailable } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, forUser, fromRefused } from "../problem.js";
 import { checkMembers } from "./arguments.js";
 import type { ActiveSession, Login } from "./identity/checker.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
+import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
 import { type Device, deviceAttributes, endDevices, listDevices } from "./devices.js";
-import { endRetired, endShown, startInPlaceOf } from "./ending.js";
+import { asShown, endRetired, endShown, startInPlaceOf } from "./ending.js";
 import type { Identity, Shown } from "./identity/identify.js";
+import { readJwt } from "./identity/jwt.js";
 import { keyOf } from "./identity/jwt-memory.js";
 import { NEW_LOGIN } from "./identity/refusals.js";
 import type { WebRequest } from "./request.js";
@@ -19,7 +21,12 @@ import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
 import { SessionWatch } from "./identity/watch.js";
 
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
-export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token"> {
+export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token" | "rotation"> {
+  /**
+   * Enables refresh token rotation. Return `jwt` to the client. With `cookie`, the refresh token is stored in an
+   * `HttpOnly` cookie. With `body`, you must also return `refreshToken`.
+   */
+  rotation?: "cookie" | "body" | undefined;
   /**
    * The ID token from your identity provider, which you must have verified. A logout at the provider then revokes the
    * session.
@@ -52,6 +59,8 @@ export class RequestSession {
   /** The last error that the handler has got. It may be the cause of the response. */
   #error: CurfewError | null = null;
   #wasRead = false;
+  /** Whether the response body may contain a rotating session's JWT or refresh token. */
+  #hasIssuedTokens = false;
   #hadUser: boolean;
   /** Whether this is a connection that stays open. Until then, a request keeps its identity. */
   #isOpen = false;
@@ -96,6 +105,14 @@ export class RequestSession {
     return credential?.kind === "token" ? credential.value : null;
   }
 
+  /**
+   * In body mode, the refresh token that `login`, `refresh`, or `addFactor` has just issued. It is `null` if the client
+   * must keep its current token, and always in cookie mode. It is a secret: do not log it.
+   */
+  get refreshToken(): string | null {
+    return this.#cookies.refresh.forBody;
+  }
+
   /** The staff member who is impersonating the user, or `null`. */
   get actor(): string | null {
     const act = this.claims?.act;
@@ -133,27 +150,54 @@ export class RequestSession {
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.check();
-      const { actor, factors = [], idToken, ...members } = options;
-      const attributes = { ...deviceAttributes(this.#request), ...members.attributes };
-      const request = { ...loginDefaults, ...members, ...idTokenMember(idToken), user_id: userId, attributes, factors: factors.map(toFactor) };
+      const { actor, factors = [], idToken, rotation, ...members } = options;
+      if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
+      const { refresh } = this.#cookies;
+      const attributes = { ...deviceAttributes(this.#request), ...members.attributes, ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
+      const request = { ...loginDefaults, ...members, ...idTokenMember(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
       const started = await this.#unwatched(() =>
         actor === undefined
-          ? startInPlaceOf(this.#services, this.#shown, request)
+          ? startInPlaceOf(this.#services, [...this.#shown, ...refresh.revocable.map(asShown)], request)
           : client.start({ ...request, actor: { session_token: this.#token(), reason: actor.reason } }),
       );
       if (members.audience == null) checker.checkAudience(started.session.audience);
       await endRetired(this.#services, this.#cookies.retired, NEW_LOGIN);
+      if (actor === undefined) refresh.clear();
+      if (started.refresh_token != null) {
+        this.#cookies.remove();
+        refresh.deliver(started.refresh_token, started.session);
+        this.#shown = [];
+        this.#enterRotating(readJwt(started.session_jwt));
+        return;
+      }
       this.#enter(started.session_token, checker.remember(started.session_token, started.session_jwt));
       this.#shown = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
       this.#setCookie(started.session_token, started.session);
     });
   }
 
-  /** Revokes every session that the request presents, and deletes the cookie. */
-  logout(): Promise<void>;
-  logout(unwanted: unknown = {}): Promise<void> {
+  /**
+   * Exchanges a refresh token for a new `jwt`. In cookie mode, omit the token. In body mode, pass the token that the
+   * client sent, and also return `refreshToken`.
+   */
+  refresh(token?: string | null): Promise<void> {
+    return this.#do(async () => {
+      const { checker, crossSite } = this.#services;
+      // A refresh changes state even if the application serves it on a GET route.
+      if (crossSite.isForged({ ...this.#request, method: "POST" })) throw new CrossSiteRequest();
+      this.#cookies.check();
+      if (token == null) return this.#refreshFromCookie();
+      const { active, successor } = await checker.refresh(readRefreshToken(token));
+      this.#cookies.refresh.forBody = successor;
+      this.#enterRotating(active);
+    });
+  }
+
+  /** Revokes every session that the request presents, and deletes the cookies. In body mode, pass the client's `refreshToken`. */
+  logout(options: { refreshToken?: string | null | undefined } = {}): Promise<void> {
     return this.#do(() => {
-      checkMembers("logout", unwanted, []);
+      checkMembers("logout", options, ["refreshToken"]);
+      if (options.refreshToken != null) this.#shown = [...this.#shown, asShown(readRefreshToken(options.refreshToken))];
       return this.#end(null);
     });
   }
@@ -182,7 +226,7 @@ export class RequestSession {
     });
   }
 
-  /** Records a factor that you have just verified, such as `otp`. The session gets a new session token. */
+  /** Records a factor that you have just verified, such as `otp`. The session gets a new session token or refresh token. */
   addFactor(method: string): Promise<void> {
     return this.#change({ add_factor: { method } });
   }
@@ -218,11 +262,18 @@ export class RequestSession {
     return this.#cookies.atBegin(isShared);
   }
 
+  /** @internal Like `cookieAtBegin`, but includes the refresh cookie. */
+  cookiesAtBegin(cacheControl?: string): Cookie[] {
+    return [this.cookieAtBegin(cacheControl), ...this.#cookies.refresh.changes.values()].filter((cookie) => cookie !== null);
+  }
+
   /** @internal What must change in the head of the response. */
   changesAtBegin(head: Head): HeadChanges {
-    const cookie = this.cookieAtBegin(head.header("cache-control") ?? undefined);
-    const hasCookie = cookie !== null || this.#services.cookie.isSetBy(head.header("set-cookie"));
-    return headChanges(head, { cookie, hasCookie, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
+    const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
+    // The framework may have copied a cookie from another response.
+    const isCopied = [this.#services.cookie, this.#services.refreshCookie].some((cookie) => cookie.isSetBy(head.header("set-cookie")));
+    const hasCredential = cookies.length > 0 || isCopied || this.#hasIssuedTokens;
+    return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
   }
 
   /** @internal The handler has opened another session, as `event.fetch` of SvelteKit does. The response may depend on that one. */
@@ -261,6 +312,7 @@ export class RequestSession {
       if ("add_factor" in changes) this.#cookies.check();
       const before = this.sessionToken;
       const changed = await this.#services.client.change(session.sessionId, changes as ChangeRequest);
+      if (changed.refresh_token != null) return this.#finishStepUp(changed.refresh_token, changed.session);
       const token = changed.session_token ?? before;
       if (token === null) return;
       if (token !== before) {
@@ -273,6 +325,43 @@ export class RequestSession {
     });
   }
 
+  /** Never deletes a rejected cookie, because the browser may have received a newer one in the meantime. */
+  async #refreshFromCookie(): Promise<void> {
+    let rejection = new LoginRequired("the request has no refresh token; log in first", { code: "token_missing", status: 401 });
+    for (const { name, token } of this.#cookies.refresh.found) {
+      try {
+        const { active, session, successor } = await this.#services.checker.refresh(token);
+        if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
+        this.#enterRotating(active);
+        return;
+      } catch (error) {
+        if (!(error instanceof LoginRequired)) throw error;
+        rejection = error;
+      }
+    }
+    throw rejection;
+  }
+
+  /** The old refresh token is now invalid, so the client must receive the new one even if no node can issue a JWT. */
+  async #finishStepUp(token: string, session: SessionShape): Promise<void> {
+    this.#hasIssuedTokens = true;
+    this.#cookies.refresh.deliver(token, session);
+    try {
+      const { active, successor } = await this.#services.checker.refresh(token);
+      if (successor !== null) this.#cookies.refresh.deliver(successor, session);
+      this.#enterRotating(active);
+    } catch (error) {
+      if (!(error instanceof Unavailable)) throw error;
+    }
+  }
+
+  #enterRotating(session: ActiveSession): void {
+    this.#cookies.warnIfLate();
+    this.#hasIssuedTokens = true;
+    this.#shown = [...this.#shown, { credential: { kind: "jwt", value: session.jwt }, isCookie: false, state: "active", sessionId: session.sessionId }];
+    this.#enter(null, session);
+  }
+
   #isInCookie(sessionId: string): boolean {
     return this.#shown.some((it) => it.isCookie && it.sessionId === sessionId);
   }
@@ -282,8 +371,8 @@ export class RequestSession {
     this.#cookies.set(token, session);
   }
 
-  #enter(token: string, session: ActiveSession): void {
-    this.#login = { credential: { kind: "token", value: token }, session };
+  #enter(token: string | null, session: ActiveSession): void {
+    this.#login = { credential: token === null ? { kind: "jwt", value: session.jwt } : { kind: "token", value: token }, session };
     this.#hadUser = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
     if (this.#ended !== null) this.#follow();
@@ -293,15 +382,16 @@ export class RequestSession {
   async #end(revocation: RevokeRequest | null): Promise<void> {
     this.#cookies.check();
     const { crossSite } = this.#services;
-    const { found, retired } = this.#cookies;
-    if (found.length + retired.length > 0 && (crossSite.isForged(this.#request) || crossSite.isBeyondLax(this.#request))) throw new CrossSiteRequest();
+    const { found, retired, refresh } = this.#cookies;
+    if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.isBeyondLax(this.#request))) throw new CrossSiteRequest();
     await this.#unwatched(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
-      await endShown(this.#services, this.#shown, "logout");
+      await endShown(this.#services, [...this.#shown, ...refresh.revocable.map(asShown)], "logout");
       await endRetired(this.#services, retired, "logout");
     });
     [this.#login, this.#refusal, this.#shown, this.#wasRead] = [null, null, [], true];
     this.#cookies.remove();
+    refresh.clear();
     if (this.#isOpen) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 

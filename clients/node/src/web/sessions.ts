@@ -43,12 +43,13 @@ export class Sessions {
     const { audience } = resolved;
     const crossSite = new CrossSitePolicy(settings);
     const cookie = new SessionCookie(settings, crossSite);
+    const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
     const client = new Client(settings);
     const verifier = new Verifier(settings);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
     this.verifier = verifier;
-    this.#services = { client, verifier, checker, cookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = { client, verifier, checker, cookie, refreshCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     standIn()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }
@@ -67,7 +68,7 @@ export class Sessions {
   /** @hidden Internal. As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
     outer.getStore()?.noteInnerSession();
-    const cookies = new CookieState(this.#services.cookie, request, response);
+    const cookies = new CookieState(this.#services.cookie, this.#services.refreshCookie, request, response);
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
     } catch (error) {

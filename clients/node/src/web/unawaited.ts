@@ -1,4 +1,4 @@
-const MEMBERS = ["userId", "sessionId", "claims", "jwt", "sessionToken", "actor", "ended"];
+const MEMBERS = ["userId", "sessionId", "claims", "jwt", "sessionToken", "refreshToken", "actor", "ended"];
 
 /** Turns a missing `await` into an error. Otherwise `userId` would be `undefined`, which passes a `!== null` check. */
 export function mustBeAwaited<Result>(call: string, promise: Promise<Result>): Promise<Result> {

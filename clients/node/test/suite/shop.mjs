@@ -19,6 +19,15 @@ async function login({ session, query: { user, role, ttl } }) {
   return { headers: { ...PUBLIC, "set-cookie": "theme=dark" } };
 }
 
+async function rotation({ session, query: { action, user, mode }, json }) {
+  const refreshToken = (await json()).refresh_token;
+  if (action === "login") await session.login(user, { factors: ["pwd"], rotation: mode });
+  if (action === "refresh") await session.refresh(refreshToken);
+  if (action === "factor") await session.addFactor("otp");
+  if (action === "logout") await session.logout({ refreshToken });
+  return { headers: { ...JSON_TYPE, ...PUBLIC }, body: JSON.stringify({ jwt: session.jwt, refresh_token: session.refreshToken }) };
+}
+
 async function* everyTenth(count, line) {
   for (let index = 0; index < count; index++) {
     yield Buffer.from(line());
@@ -45,6 +54,7 @@ const HANDLERS = {
     }
   },
   login,
+  rotation,
   callback: login,
   logout: ({ session }) => session.logout(),
   "logout-everywhere": ({ session, query }) => session.logoutEverywhere({ keepThis: query.keep === "1" }),

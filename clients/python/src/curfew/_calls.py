@@ -81,6 +81,11 @@ def authenticate(credential: Mapping[str, Any]) -> Call:
     return Call("POST", "/v1/sessions/authenticate", credential, is_write=is_write)
 
 
+def refresh(refresh_token: str) -> Call:
+    """Exchanges a refresh token for a JWT. It is safe to retry without an idempotency key."""
+    return Call("POST", "/v1/sessions/refresh", {"refresh_token": refresh_token})
+
+
 def get(session_id: str) -> Call:
     """Shows a session."""
     return Call("GET", f"/v1/sessions/{_name(session_id)}")

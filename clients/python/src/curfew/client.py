@@ -55,7 +55,8 @@ class Client:
     def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """Creates a session for a user, or an anonymous session if ``user_id`` is omitted.
 
-        Store the ``session_token`` in the user's cookie, because only this response contains it.
+        Store the ``session_token`` in the user's cookie, because only this response contains it. With
+        ``rotation=True``, the response contains a ``refresh_token`` instead.
         """
         answer: SessionAnswer = self._call(calls.start(user_id, options))
         return answer
@@ -63,6 +64,14 @@ class Client:
     def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """Checks ``session_token`` or ``session_jwt``; returns the session and a fresh JWT."""
         answer: SessionAnswer = self._call(calls.authenticate(credential))
+        return answer
+
+    def refresh(self, refresh_token: str) -> SessionAnswer:
+        """Exchanges a refresh token for a JWT. Safe to retry.
+
+        If the response contains a ``refresh_token``, it replaces the one that you sent.
+        """
+        answer: SessionAnswer = self._call(calls.refresh(refresh_token))
         return answer
 
     def get(self, session_id: str) -> SessionAnswer:
@@ -154,6 +163,11 @@ class AsyncClient:
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """See :meth:`Client.authenticate`."""
         answer: SessionAnswer = await self._call(calls.authenticate(credential))
+        return answer
+
+    async def refresh(self, refresh_token: str) -> SessionAnswer:
+        """See :meth:`Client.refresh`."""
+        answer: SessionAnswer = await self._call(calls.refresh(refresh_token))
         return answer
 
     async def get(self, session_id: str) -> SessionAnswer:

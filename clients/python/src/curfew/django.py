@@ -51,6 +51,7 @@ class DjangoSession(Session):
         super().__init__(web, state)
         session = self.for_asyncio = AsyncSession(web, state, web.async_nodes)
         self.alogin = session.login
+        self.arefresh = session.refresh
         self.alogout = session.logout
         self.alogout_everywhere = session.logout_everywhere
         self.arequire = session.require
@@ -68,7 +69,8 @@ class DjangoSession(Session):
         return super().ended
 
     login = sensitive_variables()(async_unsafe(Session.login))  # Error reports must not show the ID token.
-    logout = async_unsafe(Session.logout)
+    refresh = sensitive_variables()(async_unsafe(Session.refresh))
+    logout = sensitive_variables()(async_unsafe(Session.logout))
     logout_everywhere = async_unsafe(Session.logout_everywhere)
     require = async_unsafe(Session.require)
     extend = async_unsafe(Session.extend)

@@ -69,11 +69,15 @@ class StartRequest(TypedDict):
     idle_timeout_seconds: NotRequired[int | None]
     """The idle timeout. The policy sets the default and the maximum."""
     replaces_token: NotRequired[str | None]
-    """The session token from the browser's previous login. That session is revoked in the same write and
-    does not count toward the session limit. If the node rejects the request, that session remains
-    active. An unknown or ended session is not an error.  This field requires the additional scope
-    `sessions:revoke`, and the call is recorded in the audit log. While any member runs an earlier
-    release, the node returns 400."""
+    """The session token or refresh token from the browser's previous login. That session is revoked in the
+    same write and does not count toward the session limit. If the node rejects the request, that
+    session remains active. An unknown or ended session is not an error.  This field requires the
+    additional scope `sessions:revoke`, and the call is recorded in the audit log. While any member runs
+    an earlier release, the node returns 400."""
+    rotation: NotRequired[bool | None]
+    """If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the
+    session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with
+    `session_token` or `actor`. While any member runs an earlier release, the node returns 400."""
     session_token: NotRequired[str | None]
     """A custom session token, such as your web framework's session ID. It must be randomly generated and
     consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.  A custom
@@ -110,11 +114,19 @@ class AuthenticateRequest(TypedDict):
     """The minimum assurance level. If the session has not reached it, the node returns 401
     `reauthentication_required`."""
     session_jwt: NotRequired[str | None]
-    """An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows."""
+    """An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows.
+    The JWT of a session with rotation is validated, but never exchanged."""
     session_token: NotRequired[str | None]
     with_data: NotRequired[bool | None]
     """If `true` and the session has data, the response includes `data` and `data_version`. The node then
     checks with a quorum first, unless you specify `consistency`."""
+
+
+class RefreshRequest(TypedDict):
+    """The refresh token to exchange."""
+
+    refresh_token: str
+    """The most recent refresh token that the client has received."""
 
 
 Apply = Literal["next_jwt"] | Literal["now"]
@@ -275,6 +287,8 @@ class Session(TypedDict):
     last_seen_at: str
     revoked: NotRequired[Revoked]
     """Included only if the session was revoked."""
+    rotation: bool
+    """Whether the session uses refresh token rotation."""
     session_id: str
     started_at: str
     status: str
@@ -301,6 +315,9 @@ class SessionAnswer(TypedDict):
     """The number of verifiers that run an earlier release and therefore accept older JWTs until they
     expire. `null` if a node did not respond."""
     position: NotRequired[str]
+    refresh_token: NotRequired[str]
+    """Takes the place of `session_token` in a session with rotation. A refresh includes it only if there
+    is a successor; otherwise, keep the current token."""
     session: Session
     session_jwt: NotRequired[str]
     """Omitted for an anonymous session."""

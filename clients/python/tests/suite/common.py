@@ -39,6 +39,23 @@ def me(session: Any) -> dict[str, Any]:
     return {"user_id": session.user_id, "session_id": session.session_id, "role": session.claims.get("role")}
 
 
+def rotation(session: Any, query: Mapping[str, Any], body: bytes) -> Any:
+    """Runs an action for `/rotation`. With an asynchronous session, await the result."""
+    token = json.loads(body).get("refresh_token")
+    match query["action"]:
+        case "login":
+            return session.login(query["user"], factors=["pwd"], rotation=query["mode"])
+        case "refresh":
+            return session.refresh(token)
+        case "factor":
+            return session.add_factor("otp")
+    return session.logout(refresh_token=token)
+
+
+def tokens(session: Any) -> dict[str, Any]:
+    return {"jwt": session.jwt, "refresh_token": session.refresh_token}
+
+
 def try_guard(make: Callable[..., object], query: Mapping[str, Any]) -> str:
     try:
         make(**json.loads(query["options"].replace('"max_age"', '"max_age_seconds"')))

@@ -51,6 +51,9 @@ def handle(request: Any, name: str) -> Any:
             return HttpResponse(headers=common.LOGGED_IN)
         case "logout-everywhere":
             session.logout_everywhere(keep_this="keep" in query)
+        case "rotation":
+            common.rotation(session, query, request.body)
+            return JsonResponse(common.tokens(session), headers=common.PUBLIC)
         case "factor":
             session.add_factor("otp")
         case "download":

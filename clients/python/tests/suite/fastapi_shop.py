@@ -6,7 +6,7 @@ from typing import Any
 import common
 from fastapi import FastAPI, Request, Response, WebSocket
 from fastapi.middleware.cors import CORSMiddleware
-from fastapi.responses import StreamingResponse
+from fastapi.responses import JSONResponse, StreamingResponse
 
 from curfew.fastapi import CurfewMiddleware, Session, SyncSession, UserId, devices, require
 
@@ -57,6 +57,12 @@ async def logout(session: Session) -> None:
 @app.post("/logout-everywhere")
 async def logout_everywhere(session: Session, keep: bool = False) -> None:
     await session.logout_everywhere(keep_this=keep)
+
+
+@app.post("/rotation")
+async def rotation(request: Request, session: Session) -> Response:
+    await common.rotation(session, request.query_params, await request.body())
+    return JSONResponse(common.tokens(session), headers=common.PUBLIC)
 
 
 @app.post("/factor")

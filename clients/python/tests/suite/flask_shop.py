@@ -38,6 +38,9 @@ def handle(name: str) -> Any:
             session.logout()
         case "logout-everywhere":
             session.logout_everywhere(keep_this="keep" in query)
+        case "rotation":
+            common.rotation(session, query, request.data)
+            return common.tokens(session), common.PUBLIC
         case "factor":
             session.add_factor("otp")
         case "download":

@@ -40,6 +40,9 @@ async def handle(request: Request) -> Response:
             await session.logout()
         case "/logout-everywhere":
             await session.logout_everywhere(keep_this="keep" in query)
+        case "/rotation":
+            await common.rotation(session, query, await request.body())
+            return JSONResponse(common.tokens(session), headers=common.PUBLIC)
         case "/factor":
             await session.add_factor("otp")
         case "/download":

@@ -1,4 +1,4 @@
-"""The programs in docs/use/python.md and README.md. The tests run them as they stand there."""
+"""The programs in the manual and README.md, which the tests run unchanged."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
-PAGES = (ROOT / "docs/use/python.md", ROOT / "clients/python/README.md")
+PAGES = (ROOT / "docs/use/python.md", ROOT / "docs/use/single-page-apps.md", ROOT / "clients/python/README.md")
 _PROGRAM = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 

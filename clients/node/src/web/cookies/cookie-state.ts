@@ -2,6 +2,7 @@ import type { SessionShape } from "../../client/api.js";
 import { CurfewError } from "../../errors.js";
 import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
+import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
 /** @hidden Internal. What the web part must know about the response. */
@@ -24,6 +25,7 @@ export class CookieState {
   readonly #found: readonly FoundCookie[];
   /** The tokens under an earlier name of the cookie. They log nobody in, and end at a login or a logout. */
   readonly retired: readonly string[];
+  readonly refresh: RefreshTokens;
   #new: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -31,7 +33,8 @@ export class CookieState {
   /** When it was certain that the session of the cookies has ended. */
   #endedMs: number | null = null;
 
-  constructor(cookie: SessionCookie, request: WebRequest, response: WebResponse) {
+  constructor(cookie: SessionCookie, refreshCookie: SessionCookie, request: WebRequest, response: WebResponse) {
+    this.refresh = new RefreshTokens(refreshCookie, request, response);
     this.#cookie = cookie;
     this.#request = request;
     this.#response = response;
@@ -63,8 +66,12 @@ export class CookieState {
     throw new CurfewError(message, { code: "response_begun", status: 500 });
   }
 
+  warnIfLate(): void {
+    if (this.#hasBegun) process.emitWarning("the response began before its cookie was ready; add `await` to `login`, `refresh`, `addFactor` or `extend`");
+  }
+
   set(token: string, session: SessionShape): void {
-    if (this.#hasBegun) process.emitWarning("the response began before its cookie was ready; add `await` to `login`, `addFactor` or `extend`");
+    this.warnIfLate();
     this.#cookie.logins++;
     this.#change(this.#cookie.make(this.#request, token, session));
   }

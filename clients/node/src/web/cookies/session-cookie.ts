@@ -24,7 +24,10 @@ export interface FoundCookie {
 
 const COOKIES_MAX = 4;
 
-/** Knows the name and the attributes of the cookie with the session token. */
+/** Appended to the session cookie's name to form the refresh cookie's name. */
+export const REFRESH_SUFFIX = "-refresh";
+
+/** Determines the name and attributes of the cookie that contains the session token or the refresh token. */
 export class SessionCookie {
   /** Counts the logins and new tokens of this process. */
   logins = 0;
@@ -32,8 +35,10 @@ export class SessionCookie {
   readonly #secure: boolean | null;
   readonly #ownName: string | null;
   readonly #domain: string | null;
+  readonly #suffix: string;
+  readonly #isToken: (text: string) => boolean;
 
-  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy) {
+  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy, kind: "session" | "refresh" = "session") {
     if (secure !== undefined && typeof secure !== "boolean") throw new SettingsError("secure must be true or false");
     if (secure === false && (crossSite.sameSite === "none" || /^__(?:host|secure)-/i.test(cookie ?? ""))) {
       throw new SettingsError("secure: browsers reject a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
@@ -51,18 +56,20 @@ export class SessionCookie {
     this.#secure = secure ?? null;
     this.#ownName = cookie ?? null;
     this.#domain = domain ?? null;
+    this.#suffix = kind === "refresh" ? REFRESH_SUFFIX : "";
+    this.#isToken = kind === "refresh" ? isRefreshToken : isSessionToken;
   }
 
   /** Returns the cookies of the request that look like session tokens. */
   find(request: WebRequest): FoundCookie[] {
     const names = new Set([this.name, ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
-    return findUnder([...names], request);
+    return findUnder([...names], request, this.#isToken);
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
   findRetired(request: WebRequest): FoundCookie[] {
     if (this.#ownName !== null || this.#secure === false) return [];
-    return findUnder([this.#domain === null ? "__Secure-session" : "__Host-session"], request);
+    return findUnder([(this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix], request, this.#isToken);
   }
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
@@ -100,21 +107,26 @@ export class SessionCookie {
   /** The name that counts in every request. */
   get name(): string {
     if (this.#secure === false) return this.#plainName;
-    return this.#ownName ?? (this.#domain === null ? "__Host-session" : "__Secure-session");
+    return (this.#ownName ?? (this.#domain === null ? "__Host-session" : "__Secure-session")) + this.#suffix;
   }
 
   get #plainName(): string {
-    return this.#ownName ?? "session";
+    return (this.#ownName ?? "session") + this.#suffix;
   }
 }
 
-function findUnder(names: readonly string[], request: WebRequest): FoundCookie[] {
+function findUnder(names: readonly string[], request: WebRequest, isToken: (text: string) => boolean): FoundCookie[] {
   const header = request.header("cookie");
   const found = names.flatMap((name) => cookieValues(header, name).map((token) => ({ name, token })));
-  return found.filter(({ token }) => isSessionToken(token)).slice(0, COOKIES_MAX);
+  return found.filter(({ token }) => isToken(token)).slice(0, COOKIES_MAX);
 }
 
 /** Whether a string looks like a Curfew session token. */
 export function isSessionToken(text: string): boolean {
   return /^cft_[\w-]{16,252}$/.test(text);
+}
+
+/** Whether a value has the format of a refresh token. */
+export function isRefreshToken(value: unknown): value is string {
+  return typeof value === "string" && /^cft_[\w-]{96}$/.test(value);
 }

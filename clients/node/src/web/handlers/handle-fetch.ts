@@ -48,7 +48,7 @@ function finish(response: Response, session: RequestSession): Response {
     if (value === null) headers.delete(name);
     else headers.set(name, value);
   }
-  if (changes.cookie !== null) headers.append("set-cookie", changes.cookie);
+  for (const cookie of changes.cookies) headers.append("set-cookie", cookie);
   // A framework may never read the body, so the watch begins again with the first part.
   session.close();
   if (body === null) session.mayStayOpen();

@@ -62,12 +62,12 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
     const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
     const status = header(NODE_STATUS_HEADER) === String(given) ? 500 : given;
     response.removeHeader(NODE_STATUS_HEADER);
-    const { error, headers, cookie } = session.changesAtBegin({ status, header });
+    const { error, headers, cookies } = session.changesAtBegin({ status, header });
     for (const [name, value] of Object.entries(headers)) {
       if (value === null) response.removeHeader(name);
       else response.setHeader(name, value);
     }
-    if (cookie !== null) addHeader(response, "set-cookie", cookie);
+    for (const cookie of cookies) addHeader(response, "set-cookie", cookie);
     const isEvents = isEventStream(header("content-type"));
     // Most responses are complete by then, and need no watch.
     setImmediate(() => {

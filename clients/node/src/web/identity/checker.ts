@@ -1,4 +1,4 @@
-import type { AuthenticateRequest } from "../../client/api.js";
+import type { AuthenticateRequest, SessionShape } from "../../client/api.js";
 import type { AuthenticatedSession, Client } from "../../client/client.js";
 import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
@@ -29,6 +29,13 @@ export interface ActiveSession extends VerifiedSession {
 export interface Login {
   readonly credential: Credential;
   readonly session: ActiveSession;
+}
+
+/** The result of a refresh. `successor` is `null` if the client must keep its current token. */
+export interface Refreshed {
+  readonly active: ActiveSession;
+  readonly session: SessionShape;
+  readonly successor: string | null;
 }
 
 /**
@@ -70,6 +77,14 @@ export class SessionChecker {
   async renew(token: string, present: ActiveSession): Promise<ActiveSession | null> {
     const key = keyOf(token);
     return this.#jwts.get(key) === present.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
+  }
+
+  /** Exchanges a refresh token. The result is never cached or shared, because a thief and the owner must get different successors. */
+  async refresh(token: string): Promise<Refreshed> {
+    const { session, session_jwt, refresh_token } = await this.#client.refresh({ refresh_token: token });
+    const active = this.#requireCurrent(session_jwt);
+    if (active === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
+    return { active, session, successor: refresh_token ?? null };
   }
 
   /** Throws if the next request would refuse a new session with this audience. */
@@ -179,9 +194,14 @@ export class SessionChecker {
     if (!(verdict instanceof Refused)) return verdict;
     // The verifier already knows of a revocation or a change that has not reached this node.
     const strict = await this.#authenticate({ session_token: token, consistency: "strict" });
-    const second = this.#checkIssued(strict.session_jwt);
-    if (!(second instanceof Refused)) return second;
-    if (second.code === "session_revoked") throw fromRefused(second);
+    return this.#requireCurrent(strict.session_jwt);
+  }
+
+  /** Throws if the verifier knows that a newly issued JWT is already revoked or outdated. */
+  #requireCurrent(jwt: string): ActiveSession | null {
+    const verdict = this.#checkIssued(jwt);
+    if (!(verdict instanceof Refused)) return verdict;
+    if (verdict.code === "session_revoked") throw fromRefused(verdict);
     throw new Unavailable("the session is changing; try again", { code: "session_changed", status: 503, retryAfter: 1 });
   }
 

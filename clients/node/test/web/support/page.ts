@@ -12,11 +12,7 @@ export function isOfNext(name: string): boolean {
  * their names.
  */
 export async function writePrograms(folder: string, isWanted: (name: string) => boolean): Promise<string[]> {
-  await rm(folder, { recursive: true, force: true });
-  const installed = join(folder, "node_modules/curfew");
-  await cp("package.json", join(installed, "package.json"));
-  await cp("dist", join(installed, "dist"), { recursive: true });
-  await writeFile(join(folder, "package.json"), '{ "type": "module" }');
+  await createProject(folder);
   const pages = await Promise.all(["../../docs/use/node.md", "README.md"].map((page) => readFile(page, "utf8")));
   const programs = pages.flatMap(readPrograms).filter(([name]) => isWanted(name));
   for (const [name, text] of programs) {
@@ -24,6 +20,15 @@ export async function writePrograms(folder: string, isWanted: (name: string) => 
     await writeFile(join(folder, name), text);
   }
   return programs.map(([name]) => name);
+}
+
+/** Replaces a directory with an empty project in which the built package is installed. */
+export async function createProject(folder: string): Promise<void> {
+  await rm(folder, { recursive: true, force: true });
+  const installed = join(folder, "node_modules/curfew");
+  await cp("package.json", join(installed, "package.json"));
+  await cp("dist", join(installed, "dist"), { recursive: true });
+  await writeFile(join(folder, "package.json"), '{ "type": "module" }');
 }
 
 /** The example from docs/use/verifiers.md, which expects a `jwt` variable. */

@@ -9,11 +9,12 @@ Guards, cookies, and streams run as in production. With pytest, use the ``curfew
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _process
 from ..client import Client
-from ..web.cookie import STAND_IN_COOKIE, is_session_token
+from ..web.cookie import STAND_IN_COOKIE, is_refresh_token, is_session_token
+from ..web.refresh_tokens import DELIVERY_ATTRIBUTE
 from .node import RunningNode, start_node
 from .routes import Routes
 
@@ -57,19 +58,23 @@ class StandIn:
         *,
         claims: Mapping[str, Any] | None = None,
         factors: Iterable[str | Mapping[str, str]] = ("pwd",),
+        rotation: Literal["cookie", "body"] | None = None,
         **members: Any,
     ) -> Login:
         """Creates a session and sets its cookie on a Django, Flask, Starlette, Litestar, or httpx test client.
 
-        ``members`` are the options of :meth:`curfew.Client.start`, such as ``ttl_seconds``.
+        ``members`` are the options of :meth:`curfew.Client.start`, such as ``ttl_seconds``. With ``rotation``, the
+        cookie only refreshes the session, so send :attr:`Login.headers` with other requests.
         """
         if _process.stand_in is not self._routes:
             raise RuntimeError("this StandIn is not active; use it in a `with` block")
         verified = [{"method": it} if isinstance(it, str) else dict(it) for it in factors]
         body = {"user_id": user_id, "claims": dict(claims or {}), "factors": verified, **members}
+        if rotation:
+            body.update(rotation=True, attributes={**members.get("attributes", {}), DELIVERY_ATTRIBUTE: rotation})
         with self._routes.store.lock:
             record = self._routes.start_session(body, None)
-        if client is not None:
+        if client is not None and rotation != "body":
             _give_cookie(client, record.token)
         return Login(user_id, record.session["session_id"], record, self._routes)
 
@@ -113,9 +118,14 @@ class Login:
         return self._record.token
 
     @property
+    def refresh_token(self) -> str | None:
+        """The first refresh token, if the session rotates."""
+        return self._record.token if self._record.rotation else None
+
+    @property
     def headers(self) -> dict[str, str]:
         """The headers that log in a request of any client."""
-        return {"Authorization": f"Bearer {self.session_token}"}
+        return {"Authorization": f"Bearer {self.jwt if self._record.rotation else self.session_token}"}
 
     @property
     def jwt(self) -> str:
@@ -158,11 +168,15 @@ def _give_cookie(client: Any, token: str) -> None:
         raise TypeError(f"cannot set a cookie on a {type(client).__name__}; send login(user_id).headers instead")
 
 
+def _is_token(text: str) -> bool:
+    return is_session_token(text) or is_refresh_token(text)
+
+
 def _drop_tokens(cookies: dict[Any, Any]) -> None:
-    for key in [key for key, cookie in cookies.items() if is_session_token(cookie.value)]:
+    for key in [key for key, cookie in cookies.items() if _is_token(cookie.value)]:
         del cookies[key]
 
 
 def _drop_tokens_from_jar(jar: CookieJar) -> None:
-    for cookie in [it for it in jar if is_session_token(it.value or "")]:
+    for cookie in [it for it in jar if _is_token(it.value or "")]:
         jar.clear(cookie.domain, cookie.path, cookie.name)

@@ -13,10 +13,12 @@ from .._calls import check_id_token, error_of
 from .._http import Response
 from ..errors import CurfewError, Unavailable
 from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
+from ..web.cookie import is_refresh_token
 from ..web.guard import Guard
 from ..web.identity import REPLACED
 from .feeds import ISSUER, encode
-from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, new_token, seconds_of
+from .rotation import TokenReused
+from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -71,6 +73,8 @@ class Routes:
             raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")
         if not isinstance(members.get("user_id", "a visitor"), str):
             raise _problem(400, "invalid_field", "user_id must be a string")
+        if members.get("rotation") and ("user_id" not in members or members.keys() & {"actor", "session_token"}):
+            raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
         now = moment()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
@@ -82,6 +86,7 @@ class Routes:
             "claims": members.get("claims", {}),
             "audience": members.get("audience", [audience or default_audience()]),
             "version": 1,
+            "rotation": bool(members.get("rotation")),
         }
         if actor := members.get("actor"):
             staff = self._active(actor).session
@@ -92,26 +97,50 @@ class Routes:
             }
         if earlier := self.store.find({"session_token": members.get("replaces_token")}):
             self.store.end([earlier], REPLACED)
-        token, idle = members.get("session_token") or new_token(), members.get("idle_timeout_seconds")
-        record = Record(session, token, self.store.index, "audience" in members, idle)
+        record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
+        record.issue_token(members.get("session_token"))
         record.touch()
         self.store.records[session["session_id"]] = record
         return record
 
     def _start(self, asked: Asked) -> Any:
         record = self.start_session(asked.members, asked.audience)
-        return {**self._with_jwt(record, asked), "session_token": record.token}
+        return {**self._with_jwt(record, asked), **record.token_field()}
+
+    def _refresh(self, asked: Asked) -> Any:
+        token = _check(asked.members, ["refresh_token"]).get("refresh_token")
+        if not is_refresh_token(token):
+            raise _problem(401, "token_invalid", "the refresh token is malformed")
+        record = _require_active(self._known({"session_token": token}, 401))
+        try:
+            successor = record.rotation and record.rotation.refresh(token)
+        except TokenReused:
+            self.store.end([record], "refresh token reused")
+            detail = "the refresh token was reused, so the session was revoked"
+            raise _problem(401, "refresh_token_reused", detail) from None
+        record.touch()
+        return {**self._with_jwt(record, asked), **({"refresh_token": successor} if successor else {})}
 
     def _authenticate(self, asked: Asked) -> Any:
         members = _check(asked.members, AuthenticateRequest.__annotations__)
         record = self._active(members)
+        if record.rotation:
+            self._require_current(record, members["session_jwt"])
         if not Guard(members.get("required_acr"), members.get("max_factor_age_seconds")).is_met_by(
             record.login_claims(), time.time
         ):
             raise _problem(401, "reauthentication_required", "the user must verify a factor")
         record.touch()
         record.session["expires_at"] = max(record.session["expires_at"], moment(members.get("extend_seconds", 0)))
-        return self._with_jwt(record, asked)
+        return self._with_jwt(record, asked, members["session_jwt"] if record.rotation else None)
+
+    def _require_current(self, record: Record, jwt: str) -> None:
+        """A rotating session's JWT is validated but never renewed."""
+        claims = self.store.feeds.read(jwt) or {}
+        if claims["exp"] <= time.time():
+            raise _problem(401, "jwt_too_old_to_refresh", "the JWT has expired; use the refresh token")
+        if claims.get("curfew_change", 0) < record.change:
+            raise _problem(401, "session_changed", "the session has changed; use the refresh token")
 
     def _get(self, asked: Asked) -> Any:
         return {"session": self._known({"session_id": asked.name}).shown()}
@@ -130,7 +159,8 @@ class Routes:
         session["version"] += 1
         if "add_factor" in members:
             session["factors"].append(_factor(members["add_factor"]))
-            record.token = rotated["session_token"] = new_token()
+            record.issue_token()
+            rotated = record.token_field()
         if members.get("apply") == "now":
             self.store.publish("change", record)
             record.change = self.store.index
@@ -166,10 +196,10 @@ class Routes:
         own = self._active({"session_token": asked.bearer})
         return own, [it for it in self.store.of_user(own.session["user_id"]) if it.is_active and it is not own]
 
-    def _with_jwt(self, record: Record, asked: Asked) -> dict[str, Any]:
+    def _with_jwt(self, record: Record, asked: Asked, jwt: str | None = None) -> dict[str, Any]:
         if record.session["user_id"] is None:
             return {"session": record.shown()}
-        jwt = self.store.sign(record, asked.audience)
+        jwt = jwt or self.store.sign(record, asked.audience)
         seconds = (self.store.feeds.read(jwt) or {})["exp"] - seconds_of(moment())
         return {"session": record.shown(), "session_jwt": jwt, "jwt_expires_at": moment(seconds)}
 
@@ -181,15 +211,15 @@ class Routes:
         return record
 
     def _active(self, credential: dict[str, Any]) -> Record:
-        record = self._known(credential, 401)
-        if not record.is_active:
-            raise _problem(401, f"session_{record.status}", "the session has ended")
-        return record
+        if is_refresh_token(credential.get("session_token")):
+            raise _problem(401, "token_invalid", "a refresh token is not a session token")
+        return _require_active(self._known(credential, 401))
 
 
 _ROUTES = {
     "POST /v1/sessions": Routes._start,
     "POST /v1/sessions/authenticate": Routes._authenticate,
+    "POST /v1/sessions/refresh": Routes._refresh,
     "POST /v1/sessions/revoke": Routes._revoke,
     "POST /v1/sessions/explain": Routes._explain,
     "GET /v1/sessions/([^/]+)": Routes._get,
@@ -200,6 +230,12 @@ _ROUTES = {
     "POST /v1/devices/end": Routes._end_devices,
     "GET /.well-known/openid-configuration": Routes._metadata,
 }
+
+
+def _require_active(record: Record) -> Record:
+    if not record.is_active:
+        raise _problem(401, f"session_{record.status}", "the session has ended")
+    return record
 
 
 def _check(members: dict[str, Any], known: Iterable[str]) -> dict[str, Any]:

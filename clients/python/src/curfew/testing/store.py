@@ -7,12 +7,13 @@ import os
 import secrets
 import threading
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any
 
 from .._verifier.messages import Revocation
 from .feeds import ISSUER, Feeds, encode
+from .rotation import Rotation
 
 SESSION_TTL_SECONDS = 30 * 86400
 JWT_TTL_SECONDS = 300
@@ -27,12 +28,26 @@ class Record:
     """A session and the additional state that a node stores for it."""
 
     session: dict[str, Any]
-    token: str
     rev: int
     has_audience: bool
     """Whether an audience was specified. If not, the session is valid for any service that asks."""
     idle_timeout_seconds: int | None = None
     change: int = 0
+    token: str = field(init=False)
+    rotation: Rotation | None = field(init=False)
+
+    def issue_token(self, custom_token: str | None = None) -> None:
+        """Replaces the session token, or the refresh token if the session rotates."""
+        self.rotation = Rotation(seconds_of(self.session["started_at"])) if self.session["rotation"] else None
+        self.token = self.rotation.first_token if self.rotation else custom_token or new_token()
+
+    def token_field(self) -> dict[str, str]:
+        """The response field that contains a newly issued token."""
+        return {"refresh_token" if self.rotation else "session_token": self.token}
+
+    def owns(self, token: str) -> bool:
+        """Whether the session token or refresh token belongs to this session."""
+        return self.rotation.owns(token) if self.rotation else token == self.token
 
     @property
     def status(self) -> str:
@@ -81,7 +96,7 @@ class Store:
     def find(self, credential: dict[str, Any]) -> Record | None:
         """The session that ``session_id``, ``session_token`` or ``session_jwt`` names."""
         if token := credential.get("session_token"):
-            return next((it for it in self.records.values() if it.token == token), None)
+            return next((it for it in self.records.values() if it.owns(token)), None)
         if jwt := credential.get("session_jwt"):
             return self.records.get((self.feeds.read(jwt) or {}).get("sid", ""))
         return self.records.get(credential.get("session_id", ""))

@@ -118,7 +118,7 @@ class Web(WebSettings):
         self._cut_warning.check(request)
         state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
         state.retired_tokens = self.cookie.retired(request)
-        if request.is_safe and self.cookie.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins):
+        if self.cookie.is_beyond_lax(request):
             # The cookie of development is always Lax.
             state.tokens = {it: name for it, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []

@@ -47,9 +47,19 @@ class Session(Visitor):
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         run(self.steps.login(user_id, **options))
 
-    def logout(self) -> None:
-        """Revokes this session and deletes the cookie."""
-        run(self.steps.logout())
+    def refresh(self, token: str | None = None) -> None:
+        """Exchanges a refresh token for a new :attr:`jwt`.
+
+        In cookie mode, omit the token. In body mode, pass the client's token, and also return :attr:`refresh_token`.
+        """
+        run(self.steps.refresh(token))
+
+    def logout(self, *, refresh_token: str | None = None) -> None:
+        """Revokes every session that the request presents, and deletes the cookies.
+
+        In body mode, pass the client's ``refresh_token``.
+        """
+        run(self.steps.logout(refresh_token=refresh_token))
 
     def logout_everywhere(self, *, keep_this: bool = False) -> None:
         """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
@@ -68,7 +78,7 @@ class Session(Visitor):
         run(self.steps.extend(seconds))
 
     def add_factor(self, method: str) -> None:
-        """Records a factor that you have just verified, such as ``otp``. The session gets a new session token."""
+        """Records a factor that you have just verified, such as ``otp``. The session's token is replaced."""
         run(self.steps.add_factor(method))
 
     def change(self, **changes: Unpack[ChangeRequest]) -> None:

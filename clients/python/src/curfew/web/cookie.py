@@ -1,10 +1,10 @@
-"""Internal. The cookie with the session token."""
+"""Internal. The cookies that contain the session token and the refresh token."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeGuard
 
 from .. import _process
 from ..settings import wrong_setting
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
 _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
+_REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
 _PREFIXES = ("__Host-", "__Secure-")
 TOKENS_MAX = 4
 """How many session tokens of one request are tried. A browser sends several if their cookies have different paths or
@@ -28,6 +29,11 @@ def is_session_token(text: str) -> bool:
     return _TOKEN.fullmatch(text) is not None
 
 
+def is_refresh_token(value: object) -> TypeGuard[str]:
+    """Whether the value has the format of a refresh token."""
+    return isinstance(value, str) and _REFRESH_TOKEN.fullmatch(value) is not None
+
+
 @dataclass(frozen=True)
 class SessionCookie:
     """The settings of the cookie, and the two headers about it."""
@@ -39,6 +45,8 @@ class SessionCookie:
     secure: bool | None = None
     same_site: str | None = None
     trusted_origins: frozenset[str] = frozenset()
+    is_refresh: bool = False
+    """Whether this is the refresh cookie, whose names end with ``-refresh``."""
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
@@ -56,7 +64,8 @@ class SessionCookie:
 
     def name(self, request: WebRequest) -> str:
         """The name of the cookie. Its prefix has the browser refuse a cookie that was set without HTTPS."""
-        return self.own_name or (self.local_name if self._is_development(request) else self._secure_name)
+        name = self.own_name or (self.local_name if self._is_development(request) else self._secure_name)
+        return name + self._suffix
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """The session tokens of a request, each with the name of its cookie. Other cookies do not count."""
@@ -64,8 +73,8 @@ class SessionCookie:
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # Not each request shows whether it has passed a proxy. Applications at localhost share their cookies.
-            names += [self._secure_name, self.local_name, "session"]
-        return _tokens_under(names, request)
+            names += [name + self._suffix for name in (self._secure_name, self.local_name, "session")]
+        return self._tokens_under(names, request)
 
     def retired(self, request: WebRequest) -> list[str]:
         """The session tokens under the name that the cookie had before ``domain`` was set or removed."""
@@ -73,7 +82,7 @@ class SessionCookie:
             return []
         found = self.found(request)
         other_name = "__Host-session" if self.domain else "__Secure-session"
-        return [it for it in _tokens_under([other_name], request) if it not in found]
+        return [it for it in self._tokens_under([other_name + self._suffix], request) if it not in found]
 
     def tokens(self, request: WebRequest) -> list[str]:
         """The session tokens of a request."""
@@ -81,7 +90,7 @@ class SessionCookie:
 
     def is_of_development(self, name: str) -> bool:
         """Whether only development has a cookie of this name."""
-        return self.own_name is None and name == self.local_name
+        return self.own_name is None and name == self.local_name + self._suffix
 
     def crosses_sites(self, request: WebRequest) -> bool:
         """Whether the cookie has ``SameSite=None``."""
@@ -90,6 +99,10 @@ class SessionCookie:
         if self.same_site is not None:
             return self.same_site == "none"
         return any(it != "null" and not request.is_on_site_of(it) for it in self.trusted_origins)
+
+    def is_beyond_lax(self, request: WebRequest) -> bool:
+        """Whether a safe request from an untrusted site includes the cookie only because of ``SameSite=None``."""
+        return request.is_safe and self.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins)
 
     def set(self, request: WebRequest, token: str, max_age_seconds: int, name: str | None = None) -> str:
         """The value of the header ``Set-Cookie`` that stores a session token."""
@@ -100,13 +113,18 @@ class SessionCookie:
         is_harmless = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
         if not is_plain or is_harmless or name.startswith("__"):
             text += "; Secure"
-        if self.domain and name != STAND_IN_COOKIE and (name == self._secure_name or not self._is_local(request)):
+        is_production = name == self._secure_name + self._suffix or not self._is_local(request)
+        if self.domain and name != STAND_IN_COOKIE and is_production:
             text += f"; Domain={self.domain}"
         return text
 
     def delete(self, request: WebRequest, name: str | None = None) -> str:
         """The value of the header ``Set-Cookie`` that deletes the cookie."""
         return self.set(request, "", 0, name)
+
+    @property
+    def _suffix(self) -> str:
+        return "-refresh" if self.is_refresh else ""
 
     @property
     def _secure_name(self) -> str:
@@ -118,9 +136,9 @@ class SessionCookie:
     def _is_development(self, request: WebRequest) -> bool:
         return self.secure is False or self._is_local(request)
 
-
-def _tokens_under(names: list[str], request: WebRequest) -> dict[str, str]:
-    parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
-    cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
-    found = {token: name for name in names for key, token in cookies if key == name and is_session_token(token)}
-    return dict(list(found.items())[:TOKENS_MAX])
+    def _tokens_under(self, names: list[str], request: WebRequest) -> dict[str, str]:
+        is_token = is_refresh_token if self.is_refresh else is_session_token
+        parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
+        cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
+        found = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
+        return dict(list(found.items())[:TOKENS_MAX])

@@ -136,14 +136,26 @@ class Identifier:
             return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
         return await self.by_token(nodes, identity.token)
 
-    def fresh(self, token: str, answer: SessionAnswer) -> Identity:
+    def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
         """Returns the user of a session that a node has shown just now."""
         jwt = answer.get("session_jwt")
         if jwt is None:  # The session has ended in the meantime.
             raise _invalid("session_revoked")
-        self.memory.keep(key_of(token), jwt)
-        self.cookie_ends.note(key_of(token), answer["session"])
+        if token is not None:
+            self.memory.keep(key_of(token), jwt)
+            self.cookie_ends.note(key_of(token), answer["session"])
         return Identity(_session_in(jwt), jwt, token)
+
+    async def refresh(self, nodes: Nodes, token: str) -> tuple[Identity, SessionAnswer]:
+        """Exchanges a refresh token.
+
+        The result is never cached or shared, because a thief and the owner must get different successors.
+        """
+        answer = await nodes.client.refresh(token)
+        identity = self._accept(answer, None)
+        if identity is None:
+            raise _changing()
+        return identity, answer
 
     async def _renew(self, nodes: Nodes, token: str, *, is_revoked: bool) -> Identity:
         before = self.memory.find(key_of(token))
@@ -161,15 +173,16 @@ class Identifier:
             self.memory.refuse(key_of(token), refusal)
             raise TokenRefused(refusal) from None
         if identity is None:
-            raise Unavailable("the session is changing; try again", code="session_changed", retry_after=1)
+            raise _changing()
         self.memory.renew(key_of(token), before, identity.jwt)
         return identity
 
-    def _accept(self, answer: SessionAnswer, token: str) -> Identity | None:
+    def _accept(self, answer: SessionAnswer, token: str | None) -> Identity | None:
         jwt = answer.get("session_jwt")
         if jwt is None:  # It is the session of a visitor.
             raise _invalid("token_missing")
-        self.cookie_ends.note(key_of(token), answer["session"])
+        if token is not None:
+            self.cookie_ends.note(key_of(token), answer["session"])
         try:
             return Identity(self._verify_answer(jwt), jwt, token)
         except (Refused, LoginRequired) as refused:
@@ -238,6 +251,10 @@ async def _is_over(nodes: Nodes, token: str, code: str) -> bool:
         return bool(ended["revoked"]["reason"] != REPLACED)
     except (CurfewError, KeyError, TypeError):
         return False
+
+
+def _changing() -> Unavailable:
+    return Unavailable("the session is changing; try again", code="session_changed", retry_after=1)
 
 
 def _invalid(code: str = "token_invalid") -> LoginRequired:

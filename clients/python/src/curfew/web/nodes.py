@@ -36,6 +36,7 @@ class _Calls(Protocol):
 
     async def start(self, user_id: str, **options: Unpack[StartRequest]) -> SessionAnswer: ...
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer: ...
+    async def refresh(self, refresh_token: str) -> SessionAnswer: ...
     async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer: ...
     async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded: ...
     async def request(
@@ -101,6 +102,9 @@ class _BlockingCalls:
 
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         return self._client.authenticate(**credential)
+
+    async def refresh(self, refresh_token: str) -> SessionAnswer:
+        return self._client.refresh(refresh_token)
 
     async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         return self._client.change(session_id, **changes)

@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import re
-from typing import TYPE_CHECKING, Any, NoReturn, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
@@ -20,6 +21,7 @@ from .cut import GRACE_SECONDS, end_response
 from .guard import Guard
 from .identity import REPLACED
 from .memory import Refusal, key_of
+from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
 from .state import LoginState, StepUpNeeded, Visitor
 
 if TYPE_CHECKING:
@@ -53,6 +55,10 @@ class LoginOptions(TypedDict, total=False):
     """Makes the current session's user impersonate this user: ``{"reason": "ticket 4711"}``."""
     id_token: str
     """The verified ID token from your identity provider. A logout at the provider then revokes the session."""
+    rotation: Literal["cookie", "body"]
+    """Enables refresh token rotation. Return ``jwt`` to the client. With ``cookie``, the refresh token is stored in an
+    ``HttpOnly`` cookie. With ``body``, you must also return ``refresh_token``.
+    """
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
@@ -66,6 +72,10 @@ class AsyncSession(Visitor):
         self.web = web
         self._nodes = nodes
 
+    @functools.cached_property
+    def _refresh_tokens(self) -> RefreshTokens:
+        return RefreshTokens(self.web.cookie, self.state)
+
     @Noted
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
@@ -77,11 +87,18 @@ class AsyncSession(Visitor):
         earlier = None if "actor" in members else self._earlier_token()
         answer = await self._start(user_id, members, earlier)
         if earlier is not None:
-            for token in dict.fromkeys((earlier, *self.state.tokens)):
+            for token in dict.fromkeys((earlier, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != earlier:
                     await self._nodes.client.revoke(session_token=token, reason=REPLACED)
                 self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
+            self._refresh_tokens.clear()
         await self._end_retired(REPLACED)
+        if "refresh_token" in answer:
+            if self.state.tokens:
+                self.web.delete_cookie(self.state)
+            self._refresh_tokens.deliver(answer["refresh_token"], answer["session"])
+            self._enter_rotating(self.web.identifier.fresh(None, answer))
+            return
         self.state.identity = self.web.identifier.fresh(answer["session_token"], answer)
         self.state.by_cookie, self.state.end = True, None
         self._set_cookie(answer)
@@ -96,7 +113,8 @@ class AsyncSession(Visitor):
         identity, bearer = self.state.read(), self.state.bearer
         if identity is not None and self.state.by_cookie:
             return identity.token
-        return next(iter(self.state.tokens), bearer if bearer and is_session_token(bearer) else None)
+        cookies = (*self._refresh_tokens.revocable, *self.state.tokens)
+        return next(iter(cookies), bearer if bearer and is_session_token(bearer) else None)
 
     async def _start(self, user_id: str, members: Any, earlier: str | None) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
@@ -119,12 +137,58 @@ class AsyncSession(Visitor):
         return answer
 
     @Noted
-    async def logout(self) -> None:
-        """Revokes every session that the request presents, and deletes the cookie."""
+    async def refresh(self, token: str | None = None) -> None:
+        """Exchanges a refresh token for a new :attr:`jwt`.
+
+        In cookie mode, omit the token. In body mode, pass the client's token, and also return :attr:`refresh_token`.
+        """
+        # A refresh changes state even if the application serves it on a GET route.
+        self.web.refuse_cross_site(dataclasses.replace(self.state.request, method="POST"), is_login=False)
+        self._must_take_cookie()
+        if token is None:
+            identity = await self._refresh_from_cookie()
+        else:
+            identity, answer = await self.web.identifier.refresh(self._nodes, read_refresh_token(token))
+            self.state.refresh_token = answer.get("refresh_token")
+        self._enter_rotating(identity)
+
+    async def _refresh_from_cookie(self) -> Identity:
+        """Never deletes a rejected cookie, because the browser may have received a newer one in the meantime."""
+        rejection = LoginRequired("the request has no refresh token; log in first", code="token_missing", status=401)
+        for token, name in self._refresh_tokens.found.items():
+            try:
+                identity, answer = await self.web.identifier.refresh(self._nodes, token)
+            except LoginRequired as error:
+                rejection = error
+                continue
+            if "refresh_token" in answer:
+                # Keep the cookie's name, because a leftover token would later look like a stolen copy.
+                self._refresh_tokens.set_cookie(name, answer["refresh_token"], answer["session"])
+            return identity
+        raise rejection
+
+    def _enter_rotating(self, identity: Identity) -> None:
+        state = self.state
+        state.identity, state.by_cookie, state.end, state.has_issued_tokens = identity, False, None, True
+
+    async def _revoke_refresh_cookies(self) -> None:
+        for token in self._refresh_tokens.revocable:
+            await self._nodes.client.revoke(session_token=token, reason="logout")
+        self._refresh_tokens.clear()
+
+    @Noted
+    async def logout(self, *, refresh_token: str | None = None) -> None:
+        """Revokes every session that the request presents, and deletes the cookies.
+
+        In body mode, pass the client's ``refresh_token``.
+        """
         state, client = self.state, self._nodes.client
         identity, bearer = state.read(), state.bearer
-        if state.tokens or state.retired_tokens:
+        if state.tokens or state.retired_tokens or self._refresh_tokens.revocable:
             self.web.refuse_cross_site(state.request, is_login=False)
+        if refresh_token is not None:
+            await client.revoke(session_token=read_refresh_token(refresh_token), reason="logout")
+        await self._revoke_refresh_cookies()
         if identity is not None:
             await client.revoke(session_id=identity.session.session_id, reason="logout")
         ended = (identity.token, identity.jwt) if identity else ()
@@ -154,6 +218,7 @@ class AsyncSession(Visitor):
             await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
         else:
             await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
+            await self._revoke_refresh_cookies()
             await self._end_retired("logout")
             self.forget()
 
@@ -200,7 +265,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def add_factor(self, method: str) -> None:
-        """Records a factor that you have just verified, such as ``otp``. The session gets a new session token."""
+        """Records a factor that you have just verified, such as ``otp``. The session's token is replaced."""
         await self.change(add_factor={"method": method})
 
     @Noted
@@ -210,12 +275,24 @@ class AsyncSession(Visitor):
         if changes.get("add_factor"):
             self._must_take_cookie()
         answer = await self._nodes.client.change(identity.session.session_id, **changes)
+        if "refresh_token" in answer:
+            await self._finish_step_up(answer)
+            return
         if "session_token" in answer and identity.token is not None:
             self.web.identifier.memory.forget(key_of(identity.token))
             self.state.identity = dataclasses.replace(identity, token=answer["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(answer)
         await self._read_again(answer.get("session_token") or identity.token)
+
+    async def _finish_step_up(self, changed: SessionAnswer) -> None:
+        """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
+        self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
+        with contextlib.suppress(Unavailable):
+            identity, answer = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
+            if "refresh_token" in answer:
+                self._refresh_tokens.deliver(answer["refresh_token"], answer["session"])
+            self._enter_rotating(identity)
 
     async def ended(self) -> None:
         """Waits until the session has ended. Until then, its JWT is renewed, and its claims follow each change."""
@@ -332,6 +409,10 @@ class AsyncSession(Visitor):
         members: dict[str, Any] = {**options, "attributes": {**known, **(options.get("attributes") or {})}}
         members["audience"] = options.get("audience") or [self.web.audience]
         members["factors"] = [{"method": it} if isinstance(it, str) else it for it in options.get("factors", ())]
+        if (mode := members.pop("rotation", None)) is not None:
+            if mode not in ("cookie", "body"):
+                raise ValueError('rotation must be "cookie" or "body"')
+            members["rotation"], members["attributes"][DELIVERY_ATTRIBUTE] = True, mode
         if "actor" in options:
             members["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
         return members

@@ -72,6 +72,12 @@ class LoginState:
     ends_cleanly: bool = False
     """Whether the connection is an event stream or a WebSocket. Their clients take no end for a complete body."""
     is_cut: bool = False
+    refresh_token: str | None = field(default=None, repr=False)
+    """The new refresh token that the handler must return in the response body."""
+    refresh_cookies: dict[str, str] = field(default_factory=dict, repr=False)
+    """The ``Set-Cookie`` headers for the refresh cookie, by cookie name."""
+    has_issued_tokens: bool = False
+    """Whether the response body may contain a rotating session's JWT or refresh token."""
 
     def read(self) -> Identity | None:
         """Returns the user, and notes that the response depends on the session."""
@@ -118,9 +124,10 @@ class LoginState:
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
             cookie = self.extended_cookie()
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
-        if cookie is None:
+        cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
+        if not cookies and not self.has_issued_tokens:
             return changes, []
-        return {**changes, **caching.NEVER_STORED}, [cookie, *self.deletions]
+        return {**changes, **caching.NEVER_STORED}, cookies
 
     def _is_prompt(self) -> bool:
         return (
@@ -183,6 +190,14 @@ class Visitor:
         """The session token, for clients that keep no cookies. It is a secret: do not log it."""
         identity = self.state.read()
         return identity.token if identity else None
+
+    @property
+    def refresh_token(self) -> str | None:
+        """In body mode, the refresh token that ``login``, ``refresh``, or ``add_factor`` has just issued.
+
+        It is ``None`` if the client must keep its current token, and always in cookie mode. Do not log it.
+        """
+        return self.state.refresh_token
 
     @property
     def actor(self) -> str | None:

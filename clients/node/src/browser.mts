@@ -1,0 +1,273 @@
+/**
+ * A `fetch` wrapper for single-page apps whose backend logs users in with `rotation: "cookie"`.
+ *
+ * This file has no imports, so that you can serve it without a bundler.
+ *
+ * @module
+ */
+
+// These declarations keep the DOM's types out of the package's server code.
+declare const navigator: { readonly locks: { request<Result>(name: string, options: { signal: AbortSignal }, action: () => Promise<Result>): Promise<Result> } };
+
+const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
+const RETRY_DELAYS_MS = [250, 1000, 3000];
+/** Nodes reuse a JWT for the first half of its lifetime, so only the other half is certain to remain when it arrives. */
+const USABLE_LIFETIME_FRACTION = 0.4;
+/** Must stay well below the 3 minutes after which a delayed response can look like a stolen token. */
+const REQUEST_TIMEOUT_MS = 30_000;
+const LOCK_TIMEOUT_MS = 60_000;
+
+export interface BrowserSessionOptions {
+  /** Your backend's refresh route, which accepts a `POST` request and returns `{ "jwt": "..." }`. */
+  refreshUrl: string;
+  /** The origins that receive the JWT, in addition to the origin of `refreshUrl`. */
+  origins?: readonly string[] | undefined;
+  /** Called when this tab receives a session's first JWT, including after a login in another tab. */
+  onLogin?: ((userId: string) => void) | undefined;
+  /** Called when the session has ended, with `logout` or an error code such as `refresh_token_reused`. */
+  onLogout?: ((reason: string) => void) | undefined;
+}
+
+/** A login, refresh, or logout route returned an unexpected response. This does not mean that the user is logged out. */
+export class SessionRequestError extends Error {
+  override readonly name = "SessionRequestError";
+  readonly status: number;
+
+  constructor(message: string, status: number) {
+    super(message);
+    this.status = status;
+  }
+}
+
+interface Active {
+  readonly kind: "active";
+  readonly jwt: string;
+  readonly userId: string;
+  readonly sessionId: string;
+  readonly refreshAtMs: number;
+}
+
+type State = Active | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
+type Input = string | URL | Request;
+
+/** Keeps the JWT in memory and shares it with the origin's other tabs. Create one instance per page. */
+export class BrowserSession {
+  readonly #options: BrowserSessionOptions;
+  readonly #refreshRequest: Request;
+  readonly #origins: ReadonlySet<string>;
+  readonly #tabs: Tabs;
+  #state: State = { kind: "unknown" };
+  #reportedSessionId: string | null = null;
+  #refreshing: Promise<Active | null> | null = null;
+
+  constructor(options: BrowserSessionOptions) {
+    if (!("isSecureContext" in globalThis) || !("locks" in navigator)) throw new TypeError("BrowserSession requires a browser with Web Locks; serve the page over HTTPS or from localhost");
+    if (!options.refreshUrl) throw new TypeError("set refreshUrl to your backend's refresh route, such as /auth/refresh");
+    this.#options = options;
+    this.#refreshRequest = postWithCookies(options.refreshUrl);
+    this.#origins = new Set([this.#refreshRequest.url, ...(options.origins ?? [])].map(readOrigin));
+    this.#tabs = new Tabs(`curfew:${this.#refreshRequest.url}`, (state) => { this.#update(state); });
+  }
+
+  /** Like `fetch`, but adds the JWT. Requests to other origins or with their own `Authorization` header are sent unchanged. */
+  readonly fetch = async (input: Input, init?: RequestInit): Promise<Response> => {
+    const request = new Request(input, init);
+    return this.#authorize(request, (authorized) => (SAFE_METHODS.includes(request.method) ? retry(() => fetch(authorized), request.signal) : fetch(authorized)));
+  };
+
+  /** Returns the JWT, refreshing it if necessary, or `null` if no user is logged in. */
+  async jwt(): Promise<string | null> {
+    return (await this.#current())?.jwt ?? null;
+  }
+
+  /** Posts to your login route, which must return `{ "jwt": "..." }` on success. The request is never retried. */
+  async login(input: Input, init?: RequestInit): Promise<Response> {
+    return this.#changeCookie(postWithCookies(input, init), (response) => readActive(response.clone()));
+  }
+
+  /** Posts to a route that calls `addFactor`. Afterward, every tab uses a JWT that includes the new factor. */
+  async stepUp(input: Input, init?: RequestInit): Promise<Response> {
+    return this.#authorize(postWithCookies(input, init), (request) => this.#changeCookie(request, () => ({ kind: "unknown" })));
+  }
+
+  /** Posts to your logout route and notifies every tab. Rejects unless the backend confirms the logout. */
+  async logout(input: Input, init?: RequestInit): Promise<void> {
+    const request = postWithCookies(input, init);
+    await retry(async () => {
+      const { ok, status } = await this.#changeCookie(request.clone(), () => ({ kind: "ended", reason: "logout" }));
+      if (!ok) throw new SessionRequestError(`the logout route returned status ${status}`, status);
+    }, request.signal);
+  }
+
+  async #authorize(request: Request, send: (request: Request) => Promise<Response>): Promise<Response> {
+    if (!this.#origins.has(new URL(request.url).origin) || request.headers.has("authorization")) return fetch(request);
+    const first = await abortable(request.signal, () => this.#current());
+    if (first === null) return send(request);
+    const response = await send(withJwt(request.clone(), first));
+    if (!isJwtRejected(request, response)) return response;
+    if (this.#state === first) this.#state = { kind: "unknown" };
+    const second = await abortable(request.signal, () => this.#current());
+    // Another tab may have logged in a different user, who must not inherit this request.
+    return second?.sessionId === first.sessionId ? send(withJwt(request, second)) : response;
+  }
+
+  async #current(): Promise<Active | null> {
+    const state = this.#state;
+    if (state.kind === "active" && Date.now() < state.refreshAtMs) return state;
+    this.#refreshing ??= retry(() => this.#tabs.exclusively(() => this.#refresh(state))).finally(() => (this.#refreshing = null));
+    return this.#refreshing;
+  }
+
+  /** Refreshes the JWT, unless another tab replaced the outdated state while this one waited for the lock. */
+  async #refresh(outdated: State): Promise<Active | null> {
+    if (this.#state === outdated || this.#state.kind === "unknown") {
+      const response = await fetchWithTimeout(this.#refreshRequest);
+      await this.#tabs.publish(response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActive(response));
+    }
+    return this.#state.kind === "active" ? this.#state : null;
+  }
+
+  /** Holds the lock, so that a slow refresh response can't overwrite the cookie that this request sets. */
+  #changeCookie(request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
+    return this.#tabs.exclusively(async () => {
+      // Even a failed request may have changed the session.
+      let state: State = { kind: "unknown" };
+      try {
+        const response = await fetchWithTimeout(request);
+        if (response.ok) state = await onSuccess(response);
+        return response;
+      } finally {
+        await this.#tabs.publish(state);
+      }
+    }, request.signal);
+  }
+
+  #update(state: State): void {
+    this.#state = state;
+    if (state.kind === "active" && state.sessionId !== this.#reportedSessionId) {
+      this.#reportedSessionId = state.sessionId;
+      this.#options.onLogin?.(state.userId);
+    } else if (state.kind === "ended" && (this.#reportedSessionId !== null || ["logout", "refresh_token_reused"].includes(state.reason))) {
+      this.#reportedSessionId = null;
+      this.#options.onLogout?.(state.reason);
+    }
+  }
+}
+
+/** A lock and a message channel that all of an origin's tabs share. */
+class Tabs {
+  readonly #name: string;
+  readonly #sender: InstanceType<typeof BroadcastChannel>;
+  readonly #receiver: InstanceType<typeof BroadcastChannel>;
+  readonly #pending = new Map<string, () => void>();
+
+  constructor(name: string, onState: (state: State) => void) {
+    this.#name = name;
+    this.#sender = new BroadcastChannel(name);
+    this.#receiver = new BroadcastChannel(name);
+    this.#receiver.onmessage = (event: unknown) => {
+      const { id, state } = (event as { data: { id: string; state: State | null } }).data;
+      this.#pending.get(id)?.();
+      this.#pending.delete(id);
+      if (state !== null) onState(state);
+    };
+  }
+
+  /** Sends a state to every tab, and resolves when this tab has received it. */
+  publish(state: State | null): Promise<void> {
+    return new Promise((resolve) => {
+      const id = crypto.randomUUID();
+      this.#pending.set(id, resolve);
+      this.#sender.postMessage({ id, state });
+    });
+  }
+
+  exclusively<Result>(action: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
+    const timeout = AbortSignal.timeout(LOCK_TIMEOUT_MS);
+    return navigator.locks.request(this.#name, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }, async () => {
+      // The lock can arrive before its previous holder's message. A round trip through the channel flushes that message.
+      await this.publish(null);
+      return action();
+    });
+  }
+}
+
+function readOrigin(url: string): string {
+  if (/^https?:\/\/[^*]+$/i.test(url)) return new URL(url).origin;
+  throw new TypeError(`${JSON.stringify(url)} is not an origin; use the form https://api.example.com`);
+}
+
+function postWithCookies(input: Input, init?: RequestInit): Request {
+  return new Request(input, { method: "POST", ...init, credentials: "include" });
+}
+
+function withJwt(request: Request, { jwt }: Active): Request {
+  request.headers.set("authorization", `Bearer ${jwt}`);
+  return request;
+}
+
+/** An unsafe request may be repeated only if the JWT caused the 401, and no handler has already redirected the request. */
+function isJwtRejected({ method }: Request, { status, headers, redirected }: Response): boolean {
+  if (status !== 401) return false;
+  const isInvalidToken = headers.get("www-authenticate")?.includes("invalid_token");
+  return SAFE_METHODS.includes(method) ? isInvalidToken !== false : isInvalidToken === true && !redirected;
+}
+
+async function readActive(response: Response): Promise<Active> {
+  const { ok, status } = response;
+  if (!ok) throw new SessionRequestError(`the refresh route returned status ${status}`, status);
+  try {
+    const { jwt } = (await response.json()) as { jwt: string };
+    const payload = atob((jwt.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
+    const text = new TextDecoder().decode(Uint8Array.from(payload, (character) => character.charCodeAt(0)));
+    const { sub, sid, iat, exp } = JSON.parse(text) as { sub: string; sid: string; iat: number; exp: number };
+    // The device's clock may be wrong, so use the JWT's lifetime instead of its expiration time.
+    const lifetimeMs = (exp - iat) * 1000;
+    return { kind: "active", jwt, userId: sub, sessionId: sid, refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION };
+  } catch {
+    throw new SessionRequestError('the response contains no JWT; the login and refresh routes must return { "jwt": "..." }', status);
+  }
+}
+
+/** Some frameworks replace the body of an error response, but they keep its challenge. */
+async function readCode(response: Response): Promise<string> {
+  const problem = (await response.json().catch(() => null)) as { code?: unknown } | null;
+  if (typeof problem?.code === "string") return problem.code;
+  return /error_description="(\w+)"/.exec(response.headers.get("www-authenticate") ?? "")?.[1] ?? "token_missing";
+}
+
+/** Waits for the entire body, so that a stalled response can't hold the lock indefinitely. */
+async function fetchWithTimeout(request: Request): Promise<Response> {
+  const timeout = new AbortController();
+  const timer = setTimeout(() => { timeout.abort(new DOMException("the request timed out", "TimeoutError")); }, REQUEST_TIMEOUT_MS);
+  try {
+    const response = await fetch(request, { signal: AbortSignal.any([request.signal, timeout.signal]) });
+    await response.clone().arrayBuffer();
+    return response;
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Retries after network errors, timeouts, and a `SessionRequestError` with a 5xx status. */
+async function retry<Result>(attempt: () => Promise<Result>, signal = new AbortController().signal): Promise<Result> {
+  for (const delayMs of RETRY_DELAYS_MS) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (error instanceof SessionRequestError && error.status < 500) throw error;
+    }
+    await abortable(signal, () => new Promise((resolve) => setTimeout(resolve, delayMs * (0.5 + Math.random()))));
+  }
+  return attempt();
+}
+
+/** Stops waiting when the signal aborts. The action continues, because other requests may depend on it. */
+function abortable<Result>(signal: AbortSignal, action: () => Promise<Result>): Promise<Result> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const abort = (): void => { reject(signal.reason as Error); };
+    signal.addEventListener("abort", abort);
+    action().finally(() => { signal.removeEventListener("abort", abort); }).then(resolve, reject);
+  });
+}

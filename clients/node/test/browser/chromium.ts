@@ -1,0 +1,224 @@
+/** Tests `curfew/browser` in Chromium, with the manual's example and a real node. Run it with `npm run test:browser`. */
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { after, afterEach, before, beforeEach, describe, test } from "node:test";
+import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
+import { readJwt } from "../../src/web/identity/jwt.js";
+import { Cluster, until } from "../support/cluster.js";
+import { listen, type TestServer } from "../web/support/server.js";
+import { backdated, type Example, startExample } from "../web/support/single-page-app.js";
+import { drop, Network, respond } from "./network.js";
+
+const REFRESH = "/auth/refresh";
+const INVALID_TOKEN = { "www-authenticate": 'Bearer error="invalid_token"' };
+const ORDER = 'session.fetch("/order", { method: "POST", body: "one book" }).then((response) => response.status)';
+
+describe("curfew/browser", { timeout: 900_000 }, () => {
+  const cleanups: (() => unknown)[] = [];
+  let cluster: Cluster;
+  let example: Example;
+  let browser: Browser;
+  let profile: BrowserContext;
+  let network: Network;
+  let site: TestServer;
+
+  before(async () => {
+    const executablePath = process.env.PATH?.split(delimiter).map((folder) => join(folder, "chromium")).find(existsSync);
+    assert.ok(executablePath, "chromium is not on PATH; install it");
+    cluster = await Cluster.start();
+    cleanups.push(() => cluster.stop());
+    example = await startExample("build/browser-example", cluster);
+    cleanups.push(example.stop);
+    browser = await chromium.launch({ executablePath, args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"] });
+    cleanups.push(() => browser.close());
+  });
+  after(async () => {
+    for (const cleanup of cleanups.reverse()) await cleanup();
+  });
+  beforeEach(async () => {
+    network = new Network(example.url);
+    site = await listen(network.listener);
+    profile = await browser.newContext();
+  });
+  afterEach(async () => {
+    for (const context of browser.contexts()) await context.close();
+    site.close();
+  });
+
+  /** Opens an empty page with the globals `session` and `logouts`, and a clock that `skewMs` shifts. */
+  async function openTab(context = profile, origins: string[] = []): Promise<Page> {
+    const tab = await context.newPage();
+    network.inject("/empty", respond(200, { "content-type": "text/html" }));
+    await tab.goto(`${site.url}/empty`, { timeout: 0 });
+    await tab.evaluate(`import("/curfew.js").then(({ BrowserSession }) => {
+      const now = Date.now;
+      Object.assign(window, { skewMs: 0, logouts: [] });
+      Date.now = () => now() + skewMs;
+      window.session = new BrowserSession({ refreshUrl: "${REFRESH}", origins: ${JSON.stringify(origins)}, onLogout: (reason) => logouts.push(reason) });
+    })`);
+    return tab;
+  }
+
+  async function login(tab: Page): Promise<Page> {
+    assert.equal(await tab.evaluate('session.login("/auth/login").then((response) => response.status)'), 200);
+    return tab;
+  }
+
+  /** Simulates 10 minutes passing: the JWT needs a refresh, and that refresh rotates the token. */
+  async function age(context = profile): Promise<void> {
+    await context.addCookies((await context.cookies()).map((cookie) => ({ ...cookie, value: backdated(cookie.value) })));
+    for (const tab of context.pages()) await tab.evaluate("skewMs += 600_000");
+  }
+
+  const hello = (tab: Page): Promise<number> => tab.evaluate('session.fetch("/api/hello").then((response) => response.status)');
+  const logouts = (tab: Page): Promise<string> => tab.evaluate("logouts.join()");
+  const claims = async (tab: Page): Promise<Record<string, unknown>> => readJwt(await tab.evaluate("session.jwt()")).claims;
+  const lockWaiters = (tab: Page): Promise<number> => tab.evaluate("navigator.locks.query().then(({ pending }) => pending.length)");
+  const token = async (): Promise<string | undefined> => (await profile.cookies())[0]?.value;
+
+  test("the example works as the manual describes", async () => {
+    profile.setDefaultTimeout(120_000);
+    const [first, second] = [await profile.newPage(), await profile.newPage()];
+    const expectText = (text: string): Promise<unknown> => Promise.all([first, second].map((tab) => tab.getByText(text).waitFor()));
+    for (const tab of [first, second]) await tab.goto(site.url);
+    await expectText("Not logged in");
+    await first.click("#login");
+    await expectText("Logged in as ada");
+    await second.reload();
+    await expectText("Logged in as ada");
+    for (const tab of [first, second]) await tab.click("#hello");
+    await expectText("Hello ada");
+    assert.deepEqual(await first.evaluate("[document.cookie, localStorage.length, sessionStorage.length]"), ["", 0, 0]);
+    await second.click("#logout");
+    await expectText("Logged out (logout)");
+    assert.deepEqual(await profile.cookies(), []);
+  });
+
+  test("four tabs share one refresh", async () => {
+    const first = await login(await openTab());
+    const tabs = [first, await openTab(), await openTab(), await openTab()];
+    for (let round = 1; round <= 20; round++) {
+      await age();
+      const [previous, held] = [await token(), network.hold(REFRESH)];
+      const statuses = Promise.all([...tabs, ...tabs].map(hello));
+      await until("three tabs wait for the lock", async () => (await lockWaiters(first)) === 3);
+      (await held)();
+      assert.deepEqual(new Set(await statuses), new Set([200]));
+      assert.equal(network.bodies(REFRESH).length, round);
+      assert.notEqual(await token(), previous);
+    }
+  });
+
+  test("dropped responses and outages don't log the user out", async () => {
+    const tab = await login(await openTab());
+    await age();
+    const previous = await token();
+    network.inject(REFRESH, drop, respond(503), drop, respond(503));
+    await assert.rejects(hello(tab), /status 503/);
+    assert.equal(await token(), previous);
+    for (let round = 0; round < 3; round++) {
+      network.inject(REFRESH, drop);
+      assert.equal(await hello(tab), 200);
+      await age();
+    }
+    assert.deepEqual([network.bodies(REFRESH).length, await logouts(tab)], [10, ""]);
+  });
+
+  test("another tab takes over when the refreshing tab closes", async () => {
+    const [closing, other] = [await login(await openTab()), await openTab()];
+    await age();
+    const held = network.hold(REFRESH);
+    await closing.evaluate("void session.jwt()");
+    await held;
+    const status = hello(other);
+    await closing.close();
+    assert.equal(await status, 200);
+  });
+
+  test("a copied cookie revokes the session, and every tab reports it", async () => {
+    const [owner, idle] = [await login(await openTab()), await openTab()];
+    const copy = await browser.newContext();
+    await copy.addCookies(await profile.cookies());
+    const thief = await openTab(copy);
+    for (const tab of [owner, thief, thief]) {
+      await age(tab.context());
+      assert.equal(await hello(tab), 200);
+    }
+    await age();
+    assert.equal(await hello(owner), 401);
+    for (const tab of [owner, idle]) await until("the tab reports the reuse", async () => (await logouts(tab)) === "refresh_token_reused");
+    await until("the thief's JWT is rejected", async () => (await hello(thief)) === 401);
+    assert.equal(await logouts(thief), "session_revoked");
+  });
+
+  test("only safe requests are retried after a network error", async () => {
+    const tab = await login(await openTab());
+    network.inject("/api/hello", drop);
+    assert.equal(await hello(tab), 200);
+    network.inject("/order", drop);
+    await assert.rejects(tab.evaluate(ORDER), /Failed to fetch/);
+    assert.deepEqual([network.bodies("/api/hello").length, network.bodies("/order").length], [2, 1]);
+  });
+
+  test("a POST is repeated once, and only if its JWT was rejected", async () => {
+    const tab = await login(await openTab());
+    network.inject("/order", respond(401), respond(401, INVALID_TOKEN), respond(401, INVALID_TOKEN));
+    for (const total of [1, 3]) {
+      assert.equal(await tab.evaluate(ORDER), 401);
+      assert.deepEqual(network.bodies("/order"), Array<string>(total).fill("one book"));
+    }
+    await cluster.client.change(String((await claims(tab)).sid), { claims: { role: "admin" }, apply: "now", confirm: "everywhere" });
+    assert.deepEqual([await hello(tab), (await claims(tab)).role, await logouts(tab)], [200, "admin", ""]);
+  });
+
+  test("a request is not repeated under a different session", async () => {
+    const tab = await login(await openTab());
+    await tab.evaluate('fetch("/auth/login", { method: "POST" })');
+    network.inject("/order", respond(401, INVALID_TOKEN));
+    assert.deepEqual([await tab.evaluate(ORDER), network.bodies("/order").length], [401, 1]);
+  });
+
+  test("only listed origins receive the JWT, even after a redirect", async () => {
+    const cors = { "access-control-allow-origin": "*", "access-control-allow-headers": "authorization" };
+    const other = await listen((request, response) => response.writeHead(200, cors).end(request.headers.authorization ?? "none"));
+    cleanups.push(other.close);
+    const received = (tab: Page, url: string): Promise<string> => tab.evaluate(`session.fetch("${url}").then((response) => response.text())`);
+    const tab = await login(await openTab());
+    network.inject("/redirect", respond(307, { location: other.url }));
+    for (const url of [other.url, other.url.replace("http:", ""), "/redirect"]) assert.equal(await received(tab, url), "none");
+    assert.match(await received(await openTab(profile, [other.url]), other.url), /^Bearer eyJ/);
+  });
+
+  test("a slow refresh can't overwrite the cookie from a step-up", async () => {
+    const [first, second] = [await login(await openTab()), await openTab()];
+    await age();
+    await first.evaluate("skewMs = 0");
+    const held = network.hold(REFRESH);
+    await second.evaluate("void session.jwt()");
+    const release = await held;
+    const stepUp = first.evaluate('session.stepUp("/auth/otp").then((response) => response.status)');
+    await until("the step-up waits for the lock", async () => (await lockWaiters(first)) === 1);
+    release();
+    assert.equal(await stepUp, 200);
+    for (const tab of [first, second]) await until("the JWT includes the factor", async () => (await claims(tab)).acr === "aal2");
+  });
+
+  test("aborting one request doesn't cancel the shared refresh", async () => {
+    const tab = await login(await openTab());
+    await age();
+    const held = network.hold(REFRESH);
+    assert.equal(await tab.evaluate('session.fetch("/api/hello", { signal: AbortSignal.timeout(1) }).catch((error) => error.name)'), "TimeoutError");
+    (await held)();
+    assert.deepEqual([await hello(tab), network.bodies(REFRESH).length], [200, 1]);
+  });
+
+  test("a logout is reported only after the backend confirms it", async () => {
+    const tab = await login(await openTab());
+    network.inject("/auth/logout", respond(403), drop);
+    await assert.rejects(tab.evaluate('session.logout("/auth/logout")'), /status 403/);
+    assert.equal(await logouts(tab), "");
+    await tab.evaluate('session.logout("/auth/logout")');
+    assert.deepEqual([await hello(tab), await logouts(tab)], [401, "logout"]);
+  });
+});
