@@ -105,7 +105,7 @@ func (t *Tracker) applyHello(m message, id position, now clock.Reading) error {
 	t.observeTime(f, now)
 	// Without an ID, a resync follows, so the index must not be acknowledged.
 	if hasID {
-		stream.applied.advance(f.index, now)
+		stream.applied.advance(min(f.index, id.index), now)
 	}
 	t.renew(f, now)
 	return nil
