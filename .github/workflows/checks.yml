@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2 # installs actionlint, .NET, Helm and Kubernetes
+      - uses: mamba-org/setup-micromamba@v2 # installs actionlint, Go, .NET, Helm, and Kubernetes
         with:
           init-shell: none
       - uses: dtolnay/rust-toolchain@stable # installs rustup
@@ -30,7 +30,7 @@ jobs:
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-pip python3-venv
       - run: .ci/run
-      - run: scripts/interop console applications suite providers aspnet pack helm leases rustdoc
+      - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide issuer pack helm leases rustdoc
         env:
           CURFEW_FORBID_SKIPS: 1
 
