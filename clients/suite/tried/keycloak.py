@@ -6,15 +6,17 @@ import html
 import re
 import secrets
 import shutil
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import spring
 from servers import expect_blocks_from, run
 from tried import blog, install, manual
 from tried.blog import CLIENT_SECRET, Instances, path_of
-from tried.journey import Browser
+from tried.journey import Browser, PageError
 from tried.site import Site, Store
 from wire import Response, until
 
@@ -25,6 +27,8 @@ CLIENTS = ["shop", "blog"]
 USERS = ["ada", "bea", "cai", "dan"]
 URL = "backchannel.logout.url"
 SESSION_REQUIRED = "backchannel.logout.session.required"
+# These replace Keycloak's 30 minutes, the manual's 25 minutes, and SessionRefresh's 15 minutes.
+IDLE_SECONDS, CAP_SECONDS, REFRESH_SECONDS = 60, 30, 20
 
 
 def distribution() -> Path:
@@ -154,6 +158,79 @@ class Page:
         self.change_django("")
 
 
+class ActiveUser:
+    """A logged-in browser that follows redirects but never enters its password again."""
+
+    def __init__(self, keycloak: Keycloak, application: Instances) -> None:
+        self._keycloak, self._application, self._at_keycloak = keycloak, application, Browser(keycloak.server)
+        self._browser = Browser(application.servers[0], application.log_in(keycloak, self._at_keycloak, "ada"))
+        self.first_cookies = dict(self._browser.cookies)
+
+    def is_logged_in(self) -> bool:
+        url = "/me"
+        for _ in range(10):
+            browser = self._at_keycloak if url.startswith(self._keycloak.issuer) else self._browser
+            response = browser.send(f"GET {path_of(url)}")
+            if response.status != 302:
+                response.expect(200)
+                return urlsplit(url).path == "/me"
+            url = response.headers["location"]
+            # The shop also has a password form, so its login page links to Keycloak instead of redirecting.
+            url = spring.PROVIDER_LOGIN if url.endswith("/login") else url
+        raise AssertionError("too many redirects")
+
+    def logout_works(self) -> bool:
+        self._keycloak.log_out(self._at_keycloak)
+        return self._application.admit(self._browser.cookies) == {False}
+
+
+def outlast_idle_timeout(users: Sequence[ActiveUser]) -> None:
+    deadline = time.monotonic() + IDLE_SECONDS + 10
+    while time.monotonic() < deadline:
+        time.sleep(2)
+        for user in users:
+            # Spring fails a request whose session expires while the request is running.
+            try:
+                assert user.is_logged_in()
+            except PageError:
+                assert user.is_logged_in()
+
+
+def log_out_after_idle_timeout(page: Page, shop: Instances) -> None:
+    site, keycloak = page.site, page.keycloak
+    keycloak.administer("PUT /admin/realms/acme", {"ssoSessionIdleTimeout": IDLE_SECONDS})
+
+    def logout_times() -> list[str]:
+        pattern = r"arrived at (\S+);.*?revoked a session at (\S+)"
+        return [at for name in CLIENTS for at in re.findall(pattern, " ".join(site.doctor(name).split()))[0]]
+
+    with site.check("without SessionRefresh or a cap, a logout after the idle timeout reaches neither application"):
+        blog.add_provider(site, keycloak, page.proxy, "shop", ("--max-session-lifetime 25m", ""))
+        page.change_django('MIDDLEWARE.remove("mozilla_django_oidc.middleware.SessionRefresh")')
+        before, users = logout_times(), [ActiveUser(keycloak, application) for application in (shop, page.blog)]
+        outlast_idle_timeout(users)
+        assert [user.logout_works() for user in users] == [False, False]
+        assert logout_times() == before
+    with site.check("with the manual's settings, that logout revokes both sessions, and doctor shows when"):
+        blog.add_provider(site, keycloak, page.proxy, "shop", ("25m", f"{CAP_SECONDS}s"))
+        page.change_django(f"OIDC_RENEW_ID_TOKEN_EXPIRY_SECONDS = {REFRESH_SECONDS}")
+        before, users = logout_times(), [ActiveUser(keycloak, application) for application in (shop, page.blog)]
+        outlast_idle_timeout(users)
+        assert shop.admit(users[0].first_cookies) == {False}
+        assert [user.logout_works() for user in users] == [True, True]
+        assert all(new > old for new, old in zip(logout_times(), before, strict=True))
+        assert not blog.findings(site), blog.findings(site)
+    keycloak.administer("PUT /admin/realms/acme", {"ssoSessionIdleTimeout": 1800})
+    page.change_django("")
+    with site.check("the cap also expires a Django session, and the user returns without a password"):
+        blog.add_provider(site, keycloak, page.proxy, "blog", ("$", f" --max-session-lifetime {CAP_SECONDS}s"))
+        user = ActiveUser(keycloak, page.blog)
+        time.sleep(CAP_SECONDS)
+        until("the session expires", lambda: page.blog.admit(user.first_cookies) == {False})
+        assert user.is_logged_in()
+        assert user.logout_works()
+
+
 def get_each_step_wrong(page: Page) -> None:
     site, keycloak = page.site, page.keycloak
     with page.mistake("the proxy does not run", "provider_untried"):
@@ -204,7 +281,8 @@ def get_the_step_for_spring_wrong(page: Page) -> None:
             finally:
                 shop.stop()
 
-    in_memory = "--spring.autoconfigure.exclude=org.springframework.boot.autoconfigure.session.SessionAutoConfiguration"
+    store_setup = "org.springframework.boot.session.data.redis.autoconfigure.SessionDataRedisAutoConfiguration"
+    in_memory = f"--spring.autoconfigure.exclude={store_setup}"
     try_shop("Spring keeps its sessions in its memory", "logins_missing", in_memory)
     redis = f"--spring.data.redis.url={site.redis['REDIS_URL']}"
     try_shop("Spring keeps its sessions in another Redis", "logins_missing", redis, "--spring.profiles.active=provider")
@@ -252,6 +330,7 @@ def try_out(site: Site) -> None:
     spring.build(site.folder)
     shop = page.start_shop()
     blog.log_out_with_each_node_down(site, page.keycloak, [shop, page.blog])
+    log_out_after_idle_timeout(page, shop)
     shop.stop()
     site.operate("session", "revoke", "--application", "shop", "--yes")
     site.add_application("another")
