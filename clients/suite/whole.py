@@ -1,8 +1,8 @@
-"""Tries applications that others wrote, each with three new nodes. `scripts/interop whole` runs it.
+"""Tests third-party applications, each against a new three-node cluster. `scripts/interop whole` runs this script.
 
-It needs `micromamba`, `npm`, `apt-get`, `git`, `php` with phpredis, `ruby`, `haproxy`, `redis-server` and `openssl`.
-The providers also need `mvn`, `java` and `go`. It installs the applications into target/whole. CURFEW_BIN names the
-node's program. Arguments choose rows by parts of their names.
+It requires `micromamba`, `npm`, `apt-get`, `git`, `php` with phpredis, `ruby`, `haproxy`, `redis-server`, `openssl`,
+`mvn`, `java`, and `go`, and installs the applications into target/whole. CURFEW_BIN is the path of the Curfew binary.
+To run only some rows, pass parts of their names.
 """
 
 from __future__ import annotations
@@ -22,17 +22,29 @@ from tried import (
     better_auth,
     exporter,
     gitea,
+    haproxy,
     hydra,
+    icinga,
+    kanboard,
     keycloak,
     lemonldap,
     lemonldap_provider,
     libraries,
     mediawiki,
+    nagvis,
     oauth2_proxy,
     phpmyadmin,
+    phpredis,
+    postfixadmin,
     readme,
+    redisson,
     redmine,
     roundcube,
+    sails,
+    shaarli,
+    simplesamlphp,
+    spring_boot,
+    superset,
     wagtail,
 )
 from tried.site import Site
@@ -50,6 +62,18 @@ ROWS: dict[str, Callable[[Site], None]] = {
     "lemonldap": lemonldap.try_out,
     "wagtail": wagtail.try_out,
     "mod_auth_openidc": auth_openidc.try_out,
+    "icinga": icinga.try_out,
+    "simplesamlphp": simplesamlphp.try_out,
+    "kanboard": kanboard.try_out,
+    "postfixadmin": postfixadmin.try_out,
+    "shaarli": shaarli.try_out,
+    "nagvis": nagvis.try_out,
+    "sails": sails.try_out,
+    "superset": superset.try_out,
+    "spring-boot": spring_boot.try_out,
+    "redisson": redisson.try_out,
+    "phpredis-tls": phpredis.try_out,
+    "haproxy": haproxy.try_out,
     "libraries": libraries.try_out,
     "readme": readme.try_out,
     "provider-keycloak": keycloak.try_out,

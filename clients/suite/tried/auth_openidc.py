@@ -6,7 +6,7 @@ import secrets
 from urllib.parse import urlencode
 
 from spring import FORM
-from tried import install, journey, php
+from tried import install, journey, php, suggested
 from tried.journey import Application, Browser
 from tried.provider import Provider
 from tried.site import Site, Store
@@ -108,6 +108,7 @@ def try_out(site: Site) -> None:
     site.name_plain_keys(FLAGS)
     site.fields("--user", "r")
     journey.see_user(site, apache, "ada")
+    suggested.set_quarantine(site)
     journey.kill_each_node(site, apache, "bea")
     journey.log_out_during_requests(site, apache, "cai", 5)
     journey.revoke_during_requests(site, apache, "ada", "bea", 5)

@@ -33,31 +33,45 @@ def from_conda(program: str, version: str) -> Path:
     return folder / "conda/bin" / program
 
 
-def with_backports(folder: Path) -> list[str]:
-    """Returns options of apt-get. The lists of the machine stay as they are."""
+def debian_mirror(folder: Path) -> list[str]:
+    """Returns the URL of this machine's Debian mirror and the name of its release."""
     formats = ["--format", "$(REPO_URI) $(CODENAME)", "Label: Debian"]
-    mirror, release = min(run(["apt-get", "indextargets", *formats], folder).splitlines(), key=len).split()
-    sources = (f"deb {mirror} {release}{suffix} main\n" for suffix in ("", "-backports"))
-    (folder / "sources.list").write_text("".join(sources))
+    return min(run(["apt-get", "indextargets", *formats], folder).splitlines(), key=len).split()
+
+
+def with_suites(folder: Path, *suites: str) -> list[str]:
+    """Returns apt-get options that select these suites without changing the machine's package lists."""
+    mirror, _ = debian_mirror(folder)
+    (folder / "sources.list").write_text("".join(f"deb {mirror} {suite} main\n" for suite in suites))
     (folder / "lists/partial").mkdir(parents=True)
     places = {"Etc::SourceList": folder / "sources.list", "Etc::SourceParts": "-", "State::Lists": folder / "lists"}
     options = [f"--option=Dir::{name}={place}" for name, place in {**places, "Cache": folder}.items()]
     run(["apt-get", *options, "-qq", "update"], folder)
-    return [*options, f"--target-release={release}-backports"]
+    return options
 
 
-def from_debian(*packages: str, has_backports: bool = False) -> Path:
-    """Unpacks the packages and what they lack on this machine, and returns their root. That starts no service."""
+def with_backports(folder: Path) -> list[str]:
+    _, release = debian_mirror(folder)
+    return [*with_suites(folder, release, f"{release}-backports"), f"--target-release={release}-backports"]
+
+
+def from_debian(*packages: str, has_backports: bool = False, unstable: str | None = None) -> Path:
+    """Unpacks the packages and their missing dependencies without starting any service, and returns their root.
+
+    `unstable` is an additional package from Debian unstable, whose dependencies must be listed in `packages`.
+    """
 
     def fill(folder: Path) -> None:
         apt = ["apt-get", *(with_backports(folder) if has_backports else [])]
         plan = run([*apt, "--simulate", "install", "--reinstall", "--no-install-recommends", *packages], folder)
         run([*apt, "-qq", "download", *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)], folder)
+        if unstable:
+            run(["apt-get", *with_suites(folder, "sid"), "-qq", "download", unstable], folder)
         for file in folder.glob("*.deb"):
             run(["dpkg-deb", "--extract", file, "."], folder)
             file.unlink()
 
-    return once(packages[0], packages, fill)
+    return once(unstable or packages[0], packages, fill)
 
 
 def mend_links(root: Path) -> Path:
@@ -91,10 +105,14 @@ def python_application(*packages: str) -> Path:
     return once(packages[0].partition("==")[0], packages, fill) / "bin"
 
 
+def from_npm(name: str, *packages: str) -> Path:
+    """Returns the directory that contains `node_modules`."""
+    install = ["npm", "install", "--prefix", ".", "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"]
+    return once(name, packages, lambda folder: run([*install, *packages], folder))
+
+
 def node_script(name: str) -> Path:
     """Returns a copy of a script of `node/` that finds its packages."""
-    packages = (HERE / "node/packages").read_text().split()
-    install = ["npm", "install", "--prefix", ".", "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"]
-    folder = once("node", packages, lambda it: run([*install, *packages], it))
+    folder = from_npm("node", *(HERE / "node/packages").read_text().split())
     shutil.copytree(HERE / "node", folder, dirs_exist_ok=True)
     return folder / name

@@ -9,17 +9,18 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urljoin, urlsplit
 
 from servers import Server
 from tried.site import Site
 from wire import Response, until
 
 REQUESTS_UNDER_WAY = 3
+REDIRECTS_MAX = 10
 
 
 class PageError(Exception):
-    """The application has answered with a status of 500 or more."""
+    """The application returned an error page."""
 
 
 class Browser:
@@ -31,6 +32,7 @@ class Browser:
 
     def send(self, request: str, body: object = None, headers: Mapping[str, str] | None = None) -> Response:
         own = {"cookie": "; ".join(f"{name}={value}" for name, value in self.cookies.items())}
+        own["user-agent"] = "Mozilla/5.0"
         if not request.startswith("GET"):
             own["origin"] = f"http://127.0.0.1:{self.server.port}"
         response = self.server.send(request, {**own, **(headers or {})}, body)
@@ -38,9 +40,19 @@ class Browser:
             self.cookies[cookie.name] = cookie.value
             if not cookie.value or cookie.attributes.get("max-age") == "0":
                 del self.cookies[cookie.name]
-        if response.status >= 500:
+        # PHP returns 200 for an uncaught exception if the application displays errors.
+        if response.status >= 500 or "<b>Fatal error</b>" in response.text:
             raise PageError(response)
         return response
+
+    def open(self, path: str) -> Response:
+        """Loads a page, following redirects within the application."""
+        for _ in range(REDIRECTS_MAX):
+            response = self.send(f"GET {path}")
+            if "location" not in response.headers:
+                return response
+            path = urlsplit(urljoin(path, response.headers["location"]))._replace(scheme="", netloc="").geturl()
+        raise AssertionError(f"too many redirects: {path}")
 
     def submit(self, path: str, fields: Mapping[str, str]) -> Response:
         form = {"content-type": "application/x-www-form-urlencoded"}
@@ -48,7 +60,7 @@ class Browser:
 
     def hidden_field(self, path: str, name: str) -> dict[str, str]:
         """Opens a form, and returns the field that must go back with it."""
-        page = self.send(f"GET {path}").expect(200)
+        page = self.open(path).expect(200)
         tag = re.search(rf'<input[^>]* name="{name}"[^>]*>', page.text)
         assert tag, page
         return {name: html.unescape(re.findall(r'value="([^"]*)"', tag[0])[0])}
@@ -71,6 +83,27 @@ class Application(ABC):
     def user_id(self, user: str) -> str:
         """The id that Curfew should see."""
         return user
+
+
+class FormApplication(Application):
+    """An application with a login form, which a browser can submit again after its session has ended."""
+
+    account = "ada"
+
+    @abstractmethod
+    def submit_login(self, browser: Browser, user: str) -> None: ...
+
+    def log_in(self, user: str) -> Browser:
+        browser = Browser(self.server)
+        self.submit_login(browser, user)
+        return browser
+
+
+def find(pattern: str, page: Response) -> str:
+    """Returns the first group of a pattern that the page must contain."""
+    match = re.search(pattern, page.expect(200).text)
+    assert match, page
+    return html.unescape(match[1])
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from servers import Server
-from tried import install, journey, php
+from tried import install, journey, php, suggested
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 from wire import until
@@ -90,6 +90,7 @@ def try_out(site: Site) -> None:
         assert "--user uid" in site.fields()
     site.fields("--user", "uid")
     journey.see_user(site, portal, "dwho")
+    suggested.set_quarantine(site)
     journey.kill_each_node(site, portal, "rtyler")
     journey.log_out_during_requests(site, portal, "msmith", 5)
     journey.revoke_during_requests(site, portal, "dwho", "rtyler", 5)

@@ -6,7 +6,7 @@ import re
 import secrets
 
 from servers import run
-from tried import install, journey, php
+from tried import install, journey, php, suggested
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
@@ -77,6 +77,7 @@ def try_out(site: Site) -> None:
         assert "--user metadata.user" in proposal, proposal
     site.fields("--user", "metadata.userName")
     journey.see_user(site, wiki, "Ada")
+    suggested.set_quarantine(site)
     journey.kill_each_node(site, wiki, "Bea")
     journey.log_out_during_requests(site, wiki, "Cai", 5)
     journey.revoke_during_requests(site, wiki, "Ada", "Bea", 5)

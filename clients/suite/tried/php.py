@@ -10,8 +10,11 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from servers import ROOT, Server
+from tried import install
 from tried.site import Site, Store
 from wire import PATIENCE_SECONDS, until
+
+PACKAGE_PATH = re.compile(rb"""(?<=['"])/(?:usr/share|var/lib|var/cache|etc)/[\w-]+""")
 
 
 def behind_haproxy(site: Site) -> Store:
@@ -20,9 +23,8 @@ def behind_haproxy(site: Site) -> Store:
     tls = f"default-server ssl verify required ca-file {site.variables['CURFEW_CA_FILE']} check "
     text = (ROOT / "configs/haproxy-redis.cfg").read_text().replace("default-server check ", tls)
     # On a busy machine, a debug build needs longer for the TLS handshake of a health check.
-    file.write_text(re.sub(r"\b\d+ms\b", "2s", text))
-    addresses = re.findall(r"Redis at (\S+) responds", site.doctor())
-    nodes = {f"NODE_{number}": address for number, address in enumerate(addresses, 1)}
+    file.write_text(re.sub(r"\b(\d+ms|1s)\b", "2s", text))
+    nodes = {f"NODE_{number}": address for number, address in enumerate(site.redis_addresses, 1)}
     site.launch(["haproxy", "-f", file], {**nodes, "LISTEN": f"127.0.0.1:{port}", "CURFEW_API_KEY": key}, port)
 
     def reaches_a_node() -> bool:
@@ -38,6 +40,38 @@ def behind_haproxy(site: Site) -> Store:
 def port_and_password(store: Store) -> tuple[int | None, str | None]:
     url = urlsplit(store["REDIS_URL"])
     return url.port, url.password
+
+
+def session_options(store: Store) -> dict[str, str]:
+    """Returns the php.ini options for the phpredis session handler."""
+    port, password = port_and_password(store)
+    address = f"tcp://127.0.0.1:{port}?read_timeout=2" + (f"&auth={password}" if password else "")
+    return {"session.save_handler": "redis", "session.save_path": f'"{address}"'}
+
+
+def link_installed_libraries(root: Path) -> None:
+    """Links the machine's PHP libraries into `root`, because unpacked libraries load them by relative paths."""
+    for file in Path("/usr/share/php").glob("**/autoload.php"):
+        link = root / file.relative_to("/")
+        if not link.exists():
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(file)
+
+
+def relocate(root: Path) -> Path:
+    """Rewrites the absolute paths in unpacked PHP packages so that they run from `root`, which it returns."""
+
+    def move(path: re.Match[bytes]) -> bytes:
+        return bytes(root) + path[0] if (root / path[0].decode()[1:]).exists() else path[0]
+
+    def rewrite(_: Path) -> None:
+        for file in root.rglob("*.php"):
+            if file.is_file() and not file.is_symlink():
+                file.write_bytes(PACKAGE_PATH.sub(move, file.read_bytes()))
+        link_installed_libraries(root)
+
+    install.once(f"{root.name}/relocated", [], rewrite)
+    return install.mend_links(root)
 
 
 def load(root: Path, extensions: Sequence[str]) -> list[str]:

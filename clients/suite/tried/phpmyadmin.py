@@ -21,15 +21,6 @@ $cfg['SendErrorReports'] = 'never';
 """
 
 
-def link_installed_libraries(root: Path) -> None:
-    """The unpacked libraries look for others by relative paths, also for those that the machine has installed."""
-    for file in Path("/usr/share/php").glob("**/autoload.php"):
-        link = root / file.relative_to("/")
-        if not link.exists():
-            link.parent.mkdir(parents=True, exist_ok=True)
-            link.symlink_to(file)
-
-
 def start_mariadb(site: Site, root: Path) -> None:
     data = site.folder / "mariadb"
     data.mkdir()
@@ -46,10 +37,7 @@ class Admin(Application):
         paths, settings = root / PAGES / "libraries/vendor_config.php", site.folder / "config.inc.php"
         paths.write_text(re.sub(r"('configFile' => ).*", rf"\1'{settings}',", paths.read_text()))
         settings.write_text(SETTINGS.format(secret=secrets.token_hex(16), folder=site.folder))
-        port, password = php.port_and_password(store)
-        address = f"tcp://127.0.0.1:{port}?read_timeout=2" + (f"&auth={password}" if password else "")
-        options = {"session.save_handler": "redis", "session.save_path": f'"{address}"'}
-        self.server = php.serve(site, root, PAGES, ["mysqlnd", "mysqli"], options)
+        self.server = php.serve(site, root, PAGES, ["mysqlnd", "mysqli"], php.session_options(store))
 
     def submit(self, browser: Browser, route: str, fields: dict[str, str]) -> Response:
         page = browser.send("GET /index.php?route=/server/sql").expect(200)
@@ -78,7 +66,7 @@ class Admin(Application):
 
 def try_out(site: Site) -> None:
     root = install.from_debian("phpmyadmin", "mariadb-server-core", "dbconfig-no-thanks")
-    link_installed_libraries(root)
+    php.link_installed_libraries(root)
     start_mariadb(site, root)
     admin = Admin(site, php.behind_haproxy(site), root)
     browser = admin.log_in("ada")

@@ -9,7 +9,7 @@ import threading
 from contextlib import closing
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
-from tried import install, journey, php
+from tried import install, journey, php, suggested
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
@@ -89,6 +89,7 @@ def try_out(site: Site) -> None:
     journey.see_user(site, roundcube, "ada")
     site.doctor()
     site.fields()
+    suggested.set_quarantine(site)
     journey.kill_each_node(site, roundcube, "bea")
     journey.log_out_during_requests(site, roundcube, "cai", 5)
     journey.revoke_during_requests(site, roundcube, "ada", "bea", 5)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
 import signal
 import subprocess
+import tempfile
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -14,7 +16,7 @@ from functools import cached_property
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from servers import ENVIRONMENT, ROOT, Nodes, Server
+from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server
 from wire import until
 
 Store = Mapping[str, str]
@@ -41,6 +43,9 @@ class Site(Nodes):
         if self._is_verbose:
             print(f"$ {what}\n{output}", flush=True)
         return output
+
+    def new_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self.folder))
 
     def launch(self, command: Sequence[str | Path], settings: Mapping[str, str], port: int) -> Server:
         server = Server(command, settings, port, self.folder / f"shop-{port}.log")
@@ -75,6 +80,14 @@ class Site(Nodes):
         until("Redis has started", lambda: "Ready to accept connections" in server.log)
         return {"REDIS_URL": f"redis://127.0.0.1:{port}"}
 
+    @cached_property
+    def redis_addresses(self) -> list[str]:
+        def find_all() -> list[str] | None:
+            addresses = re.findall(r"Redis at (\S+) responds", self.doctor())
+            return addresses if len(addresses) == len(self.nodes) else None
+
+        return until("doctor reaches every node", find_all, START_SECONDS)
+
     def _operate(self, arguments: Sequence[str], settings: Mapping[str, str]) -> tuple[int, str]:
         done = subprocess.run(
             [self._program, *arguments],
@@ -101,8 +114,18 @@ class Site(Nodes):
         assert code == 0, output
         return output
 
-    def doctor(self, application: str = "shop") -> str:
-        return self._operate(["doctor", "--env-file", f"{application}.env"], {})[1]
+    def doctor(self, application: str = "shop", *flags: str) -> str:
+        """Retries if a probe times out, which happens on a busy machine."""
+
+        def attempt() -> str | None:
+            _, report = self._operate(["doctor", "--env-file", f"{application}.env", *flags], {})
+            return None if "no response within" in report else report
+
+        return until("doctor finishes without a timeout", attempt, START_SECONDS)
+
+    def findings(self) -> set[str]:
+        """Returns the codes of all of doctor's findings, including those that are ok."""
+        return {finding["name"] for finding in json.loads(self.doctor("shop", "--json"))["findings"]}
 
     def expect_quiet_doctor(self) -> None:
         with self.check("doctor misses only a backup"):

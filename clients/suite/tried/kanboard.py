@@ -1,0 +1,43 @@
+"""Kanboard with SQLite and the phpredis session handler."""
+
+from __future__ import annotations
+
+from tried import install, php, suggested
+from tried.journey import Browser, FormApplication, find
+from tried.site import Site, Store
+
+LIBRARIES = """
+php-sqlite3 php-xml php-gd php-mbstring php-christianriesen-otp composer php-eluceo-ical php-parsedown
+php-gregwar-captcha php-matthiasmullie-minify php-pimple php-swiftmailer php-symfony-event-dispatcher
+"""
+EXTENSIONS = ["pdo_sqlite", "xml", "dom", "simplexml", "gd", "mbstring"]
+LOGIN = "/?controller=AuthController&action=login"
+PROFILE = "/?controller=UserViewController&action=show"
+
+
+class Kanboard(FormApplication):
+    account = "admin"
+
+    def __init__(self, site: Site, store: Store) -> None:
+        root = php.relocate(install.from_debian(*LIBRARIES.split(), unstable="kanboard"))
+        (root / "etc/kanboard/config.php").write_text("<?php define('SESSION_HANDLER', 'php');")
+        options, settings = php.session_options(store), {"DATA_DIR": str(site.new_folder())}
+        self.server = php.serve(site, root, "usr/share/kanboard", EXTENSIONS, options, settings, LOGIN)
+
+    def submit_login(self, browser: Browser, user: str) -> None:
+        form = {"username": user, "password": "admin", **browser.hidden_field(LOGIN, "csrf_token")}
+        browser.submit("/?controller=AuthController&action=check", form).expect(302)
+
+    def log_out(self, browser: Browser) -> None:
+        browser.open(find(r'href="([^"]*logout[^"]*)"', browser.open(PROFILE))).expect(200)
+
+    def user(self, browser: Browser) -> str | None:
+        page = browser.send(f"GET {PROFILE}")
+        return None if "login" in page.headers.get("location", "") else find(r"Login: <strong>(\w+)", page)
+
+    def user_id(self, user: str) -> str:
+        return "1"
+
+
+def try_out(site: Site) -> None:
+    suggested.try_out(site, Kanboard, php.behind_haproxy(site))
