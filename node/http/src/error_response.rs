@@ -304,7 +304,10 @@ mod tests {
                 (logs_in && kind.status() == 401)
                     || matches!(
                         kind,
-                        Kind::InvalidRequest | Kind::JwtTooOld | Kind::Reauthenticate
+                        Kind::InvalidRequest
+                            | Kind::JwtTooOld
+                            | Kind::RefreshTokenReused
+                            | Kind::Reauthenticate
                     )
             );
             assert!([401, 403].contains(&status), "{kind:?}");

@@ -6,6 +6,7 @@
 //! releases reject unknown request fields, so a new request field must be an `Option` too.
 
 pub use crate::findings::check::{Check, Finding, Level};
+pub use crate::findings::words::shell_word;
 pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};
 pub use crate::request::freshness::Consistency;
 pub use crate::request::position::WritePosition;

@@ -9,3 +9,4 @@ pub mod as_text;
 pub mod codec;
 pub mod command;
 pub mod domain;
+pub mod hash;

@@ -100,6 +100,7 @@ impl ServiceCall<'_> {
             link: None,
             data: None,
             actor: None,
+            rotation: false,
         };
         self.audit
             .selects(Some(format!("session_id {}", start.session_id)), None);

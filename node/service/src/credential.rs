@@ -14,7 +14,7 @@ use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_crypto::tokens::{SessionToken, VerifiedJwt};
+use curfew_crypto::tokens::{RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
     Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, Timestamp, TokenHash,
 };
@@ -27,6 +27,7 @@ use std::sync::Arc;
 /// tokens.
 pub const TOKEN_AS_JWT: &str = "session_jwt contains a session token; send it as session_token";
 pub const JWT_AS_TOKEN: &str = "session_token contains a JWT; send it as session_jwt";
+const USE_REFRESH: &str = "send the refresh token to /v1/sessions/refresh";
 
 /// A credential of a session. Tokens of Curfew and of applications are found by their hashes.
 #[derive(Debug)]
@@ -56,6 +57,8 @@ impl SessionCredential {
         let malformed = |_| {
             let why = if is_jwt(text) {
                 JWT_AS_TOKEN
+            } else if RefreshToken::parse(text).is_some() {
+                USE_REFRESH
             } else {
                 MALFORMED_TOKEN
             };
@@ -202,6 +205,13 @@ fn evaluate_all(
     {
         must_be_exchangeable(verified.expires_at, session, policy, now)?;
     }
+    if let VerifiedCredential::Jwt(verified) = presented
+        && session.rotation.is_some()
+        && is_from_before_a_change(verified, session)
+    {
+        let detail = format!("the session has changed since the JWT was issued; {USE_REFRESH}");
+        return Err(Problem::new(Kind::SessionChanged, detail));
+    }
     let lesser = presented.lesser_factors(session, || policy.rotate_on_reauthentication);
     must_satisfy(
         step_up,
@@ -282,6 +292,10 @@ pub fn must_be_exchangeable(
     policy: &Policy,
     now: Timestamp,
 ) -> Result<(), Problem> {
+    if session.rotation.is_some() {
+        let detail = format!("the JWT has expired, and its session uses rotation; {USE_REFRESH}");
+        return Err(Problem::new(Kind::JwtTooOld, detail));
+    }
     let Some(window_ms) = policy.exchange_window_ms(session.idle_timeout_ms) else {
         return Ok(());
     };

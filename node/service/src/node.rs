@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
-use curfew_model::domain::{LogIndex, SecretHash};
+use curfew_model::domain::{LogIndex, SecretHash, TokenHash};
 use curfew_platform::clock::{BootTime, Clock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,6 +36,7 @@ pub struct Service {
     /// The applications whose lifetimes the log has reported as cut, with the setting that cuts them.
     pub reported_cuts: Mutex<BTreeSet<(String, &'static str)>>,
     pub refusals: RefusalCounts,
+    pub key_locks: KeyLocks,
     pub outbound: Outbound,
     pub provider_keys: ProviderKeys,
     pub provider_limits: ProviderLimits,
@@ -69,6 +70,26 @@ impl Service {
             freshness.max_staleness_ms
         );
         Err(Problem::new(Kind::NodeStale, detail))
+    }
+}
+
+/// A fixed set of locks, selected by a key's hash. They only reduce conflicts between transactions,
+/// so no guarantee depends on them.
+pub struct KeyLocks(Box<[tokio::sync::Mutex<()>]>);
+
+impl KeyLocks {
+    pub(crate) async fn lock(
+        &self,
+        TokenHash([high, low, ..]): TokenHash,
+    ) -> tokio::sync::MutexGuard<'_, ()> {
+        let slot = usize::from(u16::from_be_bytes([high, low]));
+        self.0[slot % self.0.len()].lock().await
+    }
+}
+
+impl Default for KeyLocks {
+    fn default() -> Self {
+        Self((0..4_096).map(|_| tokio::sync::Mutex::default()).collect())
     }
 }
 

@@ -13,14 +13,16 @@ const LOG_TARGET: &str = "curfew_api::service::refusals";
 /// For how long after the last refusal it is reported, milliseconds.
 const REPORTED_MS: u64 = 24 * 3_600_000;
 /// The most kinds of refusals in a report. The metric has all.
-const REPORTED_MAX: usize = 50;
+const REPORTED_MAX: usize = 200;
+/// How many different errors are kept for one application and kind. Any others share one entry.
+const DISTINCT_MAX: usize = 16;
 
 /// The name of the connections of `curfew doctor`. It provokes refusals, and reports them itself.
 pub const DOCTOR_CLIENT_NAME: &str = "curfew-doctor";
 
-/// The refusals by application and kind.
+/// The rejections by application, kind, and unsupported command or script.
 #[derive(Default)]
-pub struct RefusalCounts(Mutex<BTreeMap<(String, RefusalKind), Counted>>);
+pub struct RefusalCounts(Mutex<BTreeMap<(String, RefusalKind, String), Counted>>);
 
 struct Counted {
     settings: SettingsVersion,
@@ -61,7 +63,17 @@ impl RefusalCounts {
         let now = cluster.now();
         let settings = settings_version(&cluster.view().read(), application);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (application.to_owned(), kind);
+        let shared = (application.to_owned(), kind, String::new());
+        let distinct = (application.to_owned(), kind, error.to_owned());
+        let siblings = all
+            .range(&shared..)
+            .take_while(|(key, _)| key.0 == application && key.1 == kind);
+        let has_space = siblings.count() < DISTINCT_MAX || all.contains_key(&distinct);
+        let key = if kind.is_unsupported() && has_space {
+            distinct
+        } else {
+            shared
+        };
         let earlier = all
             .get(&key)
             .filter(|it| it.settings == settings && now.ms_since(it.refused.last_at) < REPORTED_MS);
@@ -83,7 +95,7 @@ impl RefusalCounts {
         let now = cluster.now();
         let state = cluster.view().read();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(application, _), it| {
+        all.retain(|(application, ..), it| {
             it.settings == settings_version(&state, application)
                 && now.ms_since(it.refused.last_at) < REPORTED_MS
         });

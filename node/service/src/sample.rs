@@ -27,5 +27,6 @@ pub(crate) fn session() -> Session {
         own_key: None,
         changed_at: 0,
         actor: None,
+        rotation: None,
     }
 }

@@ -44,7 +44,10 @@ impl ServiceCall<'_> {
             _ => random::command_id(),
         };
         let is_start = matches!(command, Command::Start(_) | Command::StoreSession(_));
-        let is_end = matches!(command, Command::Revoke(_) | Command::EndStoredSession(_));
+        let is_end = matches!(
+            command,
+            Command::Revoke(_) | Command::EndStoredSession(_) | Command::Refresh(_)
+        );
         let (deadline, name) = (self.deadline(&command), self.name_showing(shown));
         let done = self
             .service
@@ -112,7 +115,7 @@ impl ServiceCall<'_> {
                 ..usual
             },
             Command::Revoke(revoke) if !matches!(revoke.selector, Selector::Listed(_)) => usual,
-            Command::Start(_) | Command::Extend(_) => usual,
+            Command::Start(_) | Command::Extend(_) | Command::Refresh(_) => usual,
             _ => WriteDeadline::usual(self.service.clock.boot()),
         }
     }
@@ -127,6 +130,21 @@ impl ServiceCall<'_> {
             return Err(NotDone::TooOld.into());
         }
         Ok(())
+    }
+
+    /// Rejects a request field that needs a newer format level than the cluster has.
+    ///
+    /// # Errors
+    /// If a member still runs an earlier release, or this node cannot catch up.
+    pub async fn need_level(self, level: u32, field: &str) -> Result<(), Problem> {
+        if !self.state().has_level(level) {
+            self.catch_up().await?;
+        }
+        self.state().has_level(level).then_some(()).ok_or_else(|| {
+            Problem::field(format!(
+                "{field}: a member runs an earlier release; finish the upgrade first"
+            ))
+        })
     }
 
     /// The same call for a write that the idempotency key does not stand for.

@@ -135,10 +135,11 @@ fn show_why(console: &mut Console<'_>, answer: &Explained<'_>) -> Result<(), Cli
                 )
             }),
         ),
+("drop reason", answer.last_dropped_reason.as_ref().map(word)),
         (
             "returned",
             answer.returned.map(|_| {
-                "it started under the key of a revoked login of this user; see `curfew doctor`"
+                "it started under the key of a revoked login of this user, or from a remember-me cookie; see `curfew doctor`"
                     .to_owned()
             }),
         ),

@@ -9,7 +9,7 @@ use super::State;
 use super::rows::{Cutoff, Reach};
 use crate::index::census::Census;
 use crate::index::live::UserHash;
-use crate::queries::keys_read::was_deleted;
+use crate::queries::late_saves::was_deleted;
 use curfew_model::domain::{Cause, Ending, LogIndex, Session, Timestamp};
 use std::collections::VecDeque;
 

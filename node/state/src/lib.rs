@@ -57,7 +57,8 @@ pub use queries::growth::DiskUse;
 pub use queries::search::{SessionCounts, StoredSession};
 pub use queries::stores::StoredCounts;
 pub use rows::{
-    ApplicationStore, AuditChain, ClusterFacts, Reindex, SessionData, Stolen, StolenEnded,
+    ApplicationStore, AuditChain, Behavior, ClusterFacts, DroppedSaves, Reindex, SessionData,
+    Stolen, StolenEnded,
 };
 pub use table::SessionRow;
 

@@ -6,8 +6,8 @@ use super::rows::StateTables;
 use super::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Attempts, Link, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked, SessionStatus,
-    StreamStatus, Subject, Timestamp,
+    Attempts, Link, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked, Session,
+    SessionStatus, StreamStatus, Subject, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +44,12 @@ pub struct AddedProvider {
     /// When its last signal that ends sessions was accepted.
     #[serde(with = "Since::<22>")]
     pub signal_at: Option<Timestamp>,
+    /// When a logout or signal last arrived, even under earlier settings.
+    #[serde(with = "Since::<23>")]
+    pub received_at: Option<Timestamp>,
+    /// When a logout or signal last revoked a session.
+    #[serde(with = "Since::<23>")]
+    pub revoked_at: Option<Timestamp>,
 }
 
 impl AddedProvider {
@@ -266,6 +272,27 @@ impl State {
     #[must_use]
     pub fn link(&self, rev: LogIndex) -> Option<Link> {
         self.tables.links.get(rev).map(|it| it.link)
+    }
+
+    /// When a linked session reaches its provider's maximum lifetime, if there is one.
+    pub(crate) fn provider_deadline(&self, session: &Session) -> Option<Timestamp> {
+        self.providers_of(&session.client_id)?
+            .iter()
+            .find_map(|provider| {
+                let lifetime_ms = provider.max_session_lifetime_ms?;
+                let link = self
+                    .link(session.rev)
+                    .filter(|link| link.client == provider.client())?;
+                // A late save or a new key starts a new session, but must not restart the lifetime.
+                let logged_in_at = session
+                    .started_at
+                    .min(link.issued_at.plus_ms(PROVIDER_LEEWAY_MS));
+                Some(
+                    logged_in_at
+                        .plus_ms(lifetime_ms)
+                        .max(session.started_at.plus_ms(1_000)),
+                )
+            })
     }
 
     /// Whether the cluster has this logout already, or a later one of the same subjects.

@@ -72,7 +72,9 @@ names! {
     Gauge Count STORED_SESSIONS_UNREADABLE = "curfew_stored_sessions_unreadable" {application}:
         "Stored sessions whose value Curfew cannot parse; label `application`.";
     Counter Count LATE_WRITES_DROPPED_TOTAL = "curfew_late_writes_dropped_total" {application}:
-        "Saves that were dropped because their session had ended; label `application`.";
+        "Saves that were dropped because their session had ended; label `application`, and `reason=quarantine` if the quarantine dropped them.";
+    Counter Count REFRESH_TOKENS_REUSED_TOTAL = "curfew_refresh_tokens_reused_total":
+        "Sessions that were revoked because a retired refresh token was presented to this node.";
     Counter Count REDIS_REFUSALS_TOTAL = "curfew_redis_refusals_total" {application, kind}:
         "Redis commands that were rejected; labels `application`, `kind`: `command`, `script`, `size`, `quota`, `right`, `old_key` or `copy`.";
     Counter Count LIFETIMES_CUT_TOTAL = "curfew_lifetimes_cut_total" {application, setting}:

@@ -198,7 +198,9 @@ fn collect<'a>(answer: &'a Value, secrets: &mut Vec<&'a str>) {
         Value::Object(members) => {
             for (name, value) in members {
                 match (name.as_str(), value.as_str()) {
-                    ("session_token" | "key" | "data", Some(secret)) => secrets.push(secret),
+                    ("session_token" | "refresh_token" | "key" | "data", Some(secret)) => {
+                        secrets.push(secret)
+                    }
                     ("session_jwt", Some(jwt)) => secrets.extend(jwt.split('.').skip(1)),
                     _ => collect(value, secrets),
                 }

@@ -92,6 +92,7 @@ fn session(ended: Option<Ending>) -> Session {
         own_key: None,
         changed_at: 0,
         actor: None,
+        rotation: None,
     }
 }
 
@@ -213,6 +214,7 @@ fn start(n: u8, user: &str) -> Start {
         link: None,
         data: None,
         actor: None,
+        rotation: false,
     }
 }
 
@@ -518,7 +520,8 @@ fn every_command_has_its_golden_bytes() {
     let all = commands
         .into_iter()
         .chain(commands_of_level_21())
-        .chain(commands_of_level_22());
+        .chain(commands_of_level_22())
+        .chain(commands_of_level_23(0));
     assert_complete::<Command>("command", all.map(|command| command.tag()).chain([42]));
     assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag).chain([7]));
     assert_complete::<SigningKeyState>(
@@ -842,6 +845,7 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
         }),
         created_by: text("root"),
         urls: ProviderUrls::default(),
+        max_session_lifetime_ms: None,
     };
     let login = |n, sid| {
         Command::Start(Start {
@@ -1021,6 +1025,8 @@ fn commands_of_stores() -> Vec<Command> {
                 source: 5,
                 expires_at: Some(Timestamp(6)),
             }),
+            is_remembered: false,
+            value_digest: None,
         },
     };
     let session = RereadSession {
@@ -1118,6 +1124,13 @@ fn level_22_has_its_golden_bytes() {
     let mut commands = commands_of_level_22();
     let index = state.last_applied() + commands.len() as u64 + 2;
     commands.extend(commands_of_watched_providers(index));
+    lines.extend(applied_lines(&mut state, commands));
+    assert_golden("level-22.txt", &lines);
+}
+
+/// Applies commands, and returns the bytes of each request and of the rows that it writes.
+fn applied_lines(state: &mut State, commands: Vec<Command>) -> Vec<(String, Vec<u8>)> {
+    let mut lines = Vec::new();
     for (number, command) in (0xd1..).zip(commands) {
         let request = Request {
             id: CommandId([number; 16]),
@@ -1134,7 +1147,7 @@ fn level_22_has_its_golden_bytes() {
             .filter_map(|row| Some((row.key, row.value?)));
         lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value.to_vec())));
     }
-    assert_golden("level-22.txt", &lines);
+    lines
 }
 
 fn commands_of_level_22() -> Vec<Command> {
@@ -1170,11 +1183,12 @@ fn commands_of_level_22() -> Vec<Command> {
         PlainChange::Add(AddToCounter {
             amount: -2,
             first_ttl_ms: Some(5),
+            restarts: false,
         }),
     ];
     assert_complete::<PlainChange>(
         "plain change",
-        changes.iter().map(PlainChange::tag).chain([3]),
+        changes.iter().map(PlainChange::tag).chain([3, 7]),
     );
     let mut commands = changes.map(|it| Command::WritePlain(write(it))).to_vec();
     commands.push(Command::Transaction(Transaction {
@@ -1194,6 +1208,7 @@ fn commands_of_level_22() -> Vec<Command> {
             ends_logins: true,
             plain_quota_bytes: Some(4_096),
             new_key_at_login: Some(true),
+            quarantine_ms: None,
         },
     }));
     let moved = MovedValue {
@@ -1279,6 +1294,110 @@ fn level_23_has_its_golden_bytes() {
     assert_golden("level-23.txt", &lines);
 }
 
+/// `index` is the log index of the first command.
+fn commands_of_level_23(index: u64) -> Vec<Command> {
+    use curfew_model::command::{HashUpdate, Refresh};
+    use curfew_model::domain::HashedRefreshToken;
+    let (application, blob) = (|| "shop".to_owned(), |byte| Blob([byte].into()));
+    let login = Start {
+        rotation: true,
+        ..start(0xf1, "ann")
+    };
+    let token = HashedRefreshToken {
+        secret: login.token,
+        parent: TokenHash([1; 32]),
+        nonce: TokenHash([2; 32]),
+        issued_at: Timestamp(3),
+    };
+    let keys = SetKeyRules {
+        quarantine_ms: Some(2_000),
+        ..SetKeyRules::default()
+    };
+    let mut commands = vec![
+        Command::RaiseLevel(23),
+        Command::SetFields(SetFields {
+            application: application(),
+            user: None,
+            browser: None,
+            address: None,
+            keys,
+        }),
+        Command::Start(login),
+        Command::Refresh(Refresh {
+            token,
+            by: application(),
+        }),
+    ];
+    // A login, a logout that keeps its key, and a late save.
+    commands.extend(
+        [(0xf2, true), (0xf3, false), (0xf4, true)].map(|(id, has_user)| {
+            Command::StoreSession(StoreSession {
+                session_id: SessionId([id; 16]),
+                token: TokenHash([0xf5; 32]),
+                user_id: has_user.then(|| "eve".to_owned()),
+                client_id: application(),
+                lifetime: AskedLifetime::Ms(60_000),
+                data: blob(id),
+                name: None,
+                condition: PutCondition::Always(()),
+                writer: SessionWriter::Unknown(()),
+                read: 0,
+                facts: WriteFacts {
+                    fields_version: index + 1,
+                    value_digest: (!has_user).then_some(9),
+                    is_remembered: has_user,
+                    ..WriteFacts::default()
+                },
+            })
+        }),
+    );
+    let updates = [
+        HashUpdate::Set(vec![(blob(1), blob(2))]),
+        HashUpdate::SetIfAbsent((blob(3), blob(4))),
+        HashUpdate::Add((blob(5), -6)),
+        HashUpdate::Delete(vec![blob(1)]),
+    ];
+    assert_complete::<HashUpdate>("hash update", updates.iter().map(HashUpdate::tag));
+    let restart = PlainChange::Add(AddToCounter {
+        amount: 1,
+        first_ttl_ms: Some(5),
+        restarts: true,
+    });
+    commands.extend(
+        updates
+            .map(PlainChange::UpdateHash)
+            .into_iter()
+            .chain([restart])
+            .map(|change| {
+                Command::WritePlain(PlainWrite {
+                    application: application(),
+                    fields_version: index + 1,
+                    token: TokenHash([0xf6; 32]),
+                    name: Some(sealed()),
+                    database: 0,
+                    change,
+                })
+            }),
+    );
+    commands.extend(commands_of_providers(index + commands.len() as u64 + 1));
+    for command in &mut commands {
+        if let Command::AddProvider(provider) = command {
+            provider.max_session_lifetime_ms = Some(60_000);
+        }
+    }
+    commands
+}
+
+#[test]
+fn commands_of_level_23_have_their_golden_bytes() {
+    let mut state = eventful();
+    let commands = commands_of_level_23(state.last_applied() + 1);
+    assert_golden(
+        "level-23-commands.txt",
+        &applied_lines(&mut state, commands),
+    );
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
@@ -1328,8 +1447,8 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::WebhookLacksSecret(()),
         Refusal::ApplicationInUse(()),
         Refusal::SequenceIdClosed(()),
-        Refusal::NoCounter(CounterFault::NoInteger(())),
-        Refusal::NoCounter(CounterFault::Overflow(())),
+        Refusal::BadValue(ValueFault::NoInteger(())),
+        Refusal::BadValue(ValueFault::Overflow(())),
     ];
     let replayed = Replayed {
         index: 7,

@@ -15,6 +15,7 @@ use cluster_tests::proxy::LinkState;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::{Command, Output, Stdio};
+use test_support::redis::RedisClient;
 
 /// The default limit would need more memory than a small machine has, which is a finding too.
 const SMALL: &str = "[policy]\nsessions_max = 10000";
@@ -112,6 +113,11 @@ fn one_node_reports_on_all() {
         ]
     };
     let all = shop(&[1, 2, 3], &[1, 2, 3]);
+    finds(DOCTOR, &all, 0, &["logins_missing"]);
+    let login = r#"{"cookie":{"originalMaxAge":1,"path":"/"},"passport":{"user":7}}"#;
+    let saved =
+        RedisClient::log_in(cluster.redis(1), &key).call(&["SETEX", "sess:1", "3600", login]);
+    assert_eq!(saved, "+OK\r\n");
 
     let for_operators = ["service_missing", "backup_ends_sessions", "not_checked"];
     for (environment, lacks) in [(&all, &[][..]), (&beside(&cluster, 3), &for_operators)] {
@@ -214,6 +220,27 @@ fn one_node_reports_on_all() {
     }
     dead.iter().for_each(|id| cluster.start(*id));
     finds(STATUS, &operator(&cluster, left), 0, &[]);
+}
+
+#[test]
+fn plain_jwt_library_that_depends_on_one_node_is_reported() {
+    let cluster = TestCluster::formed("doctor-issuer", 3);
+    let client = cluster.client("test");
+    let is_reported =
+        || said_by(&curfew(DOCTOR, &operator(&cluster, 1))).contains("issuer_at_one_node");
+    let fetch = |path| {
+        assert_eq!(
+            client.ask(2, "GET", path, None).expect("a response").status,
+            200
+        )
+    };
+    // Neither Curfew's own verifiers nor an earlier run of `doctor` depend on one node.
+    fetch("/.well-known/jwks.json?alg=all");
+    assert_eq!([is_reported(), is_reported()], [false; 2]);
+    fetch("/.well-known/jwks.json");
+    wait_until("doctor warns", || {
+        is_reported().then_some(()).ok_or("no warning".to_owned())
+    });
 }
 
 #[test]

@@ -188,6 +188,7 @@ fn start(session_id: SessionId) -> Command {
         link: None,
         data: None,
         actor: None,
+        rotation: false,
     })
 }
 

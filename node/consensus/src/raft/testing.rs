@@ -462,6 +462,7 @@ pub(crate) fn new_session(data: Option<Blob>) -> Command {
         link: None,
         data,
         actor: None,
+        rotation: false,
     })
 }
 

@@ -71,6 +71,7 @@ pub(super) fn session() -> Session {
         own_key: None,
         changed_at: 0,
         actor: None,
+        rotation: None,
     }
 }
 

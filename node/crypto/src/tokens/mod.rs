@@ -16,6 +16,7 @@ mod make;
 mod mint;
 mod private;
 mod public;
+mod refresh_token;
 mod session_token;
 mod verify;
 
@@ -32,5 +33,6 @@ pub use foreign::{ForeignError, ForeignJwt, ForeignKeys};
 pub use keys::{SigningKeyError, SigningKeys};
 pub use make::{first_keyring, make_key};
 pub use mint::{HeldJwt, MINTED_MAX_BYTES, Mint, MintError, Minted, RESERVED_CLAIMS, said_of};
+pub use refresh_token::{RefreshToken, hash_of_secret};
 pub use session_token::{SessionToken, hash_of_key, hash_of_presented, nobodys_id};
 pub use verify::{Unproven, VerifiedJwt, VerifyError, claimed_session};

@@ -169,20 +169,24 @@ def hello() -> str:
     return f"Hello {g.curfew.user_id}"`;
 
 const NODE_CLIENT = `import { readFileSync } from "node:fs";
-import { createSentinel } from "redis";
+import { Redis } from "ioredis";
 
 const { CURFEW_API_KEY, CURFEW_CA_FILE, REDIS_SENTINEL_NAME, REDIS_SENTINELS, REDIS_URL } = process.env;
-const tls = REDIS_URL.startsWith("rediss:") ? { tls: true, ca: CURFEW_CA_FILE && readFileSync(CURFEW_CA_FILE) } : {};
+const tls = REDIS_URL.startsWith("rediss:") ? { ca: CURFEW_CA_FILE && readFileSync(CURFEW_CA_FILE) } : undefined;
 const addresses = REDIS_SENTINELS.split(",").map((address) => address.match(/^\\[?(.+?)\\]?:(\\d+)$/));
-const client = createSentinel({
+const client = new Redis({
   name: REDIS_SENTINEL_NAME,
-  sentinelRootNodes: addresses.map(([, host, port]) => ({ host, port: Number(port) })),
-  sentinelClientOptions: { pingInterval: 100, socket: { ...tls, connectTimeout: 300, socketTimeout: 400 } },
-  nodeClientOptions: { password: CURFEW_API_KEY, socket: { ...tls, connectTimeout: 500 } },
-  reserveClient: true,
+  sentinels: addresses.map(([, host, port]) => ({ host, port: Number(port) })),
+  password: CURFEW_API_KEY,
+  tls,
+  sentinelTLS: tls,
+  enableTLSForSentinelMode: Boolean(tls),
+  connectTimeout: 500,
+  sentinelCommandTimeout: 300,
+  socketTimeout: 1500,
+  reconnectOnError: (error) => error.message.startsWith("LOADING") && 2, // 2 repeats the command
 });
-client.on("error", console.error);
-await client.connect();`;
+client.on("error", console.error);`;
 
 const FASTIFY_STORE = `app.register(session, {
   store,
@@ -313,7 +317,7 @@ export const WAYS = [
       {
         id: 'redis-express',
         title: 'Express',
-        before: 'Requires `express-session`, `connect-redis`, and `redis`.' + AS_MODULE,
+        before: 'Requires `express-session`, `connect-redis@8`, and `ioredis`.' + AS_MODULE,
         listings: [['Redis client', NODE_CLIENT]],
         after: 'Use `new RedisStore({ client })` as the store. Start the application with `node --env-file=ENV_FILE`.',
       },
@@ -321,7 +325,7 @@ export const WAYS = [
         id: 'redis-fastify',
         title: 'Fastify',
         before:
-          'Requires `@fastify/session`, `connect-redis`, and `redis`. Set `store` to `new RedisStore({ client })`.' +
+          'Requires `@fastify/session`, `connect-redis@8`, and `ioredis`. Set `store` to `new RedisStore({ client })`.' +
           AS_MODULE,
         listings: [
           ['Redis client', NODE_CLIENT],

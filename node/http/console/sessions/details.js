@@ -78,6 +78,7 @@ function details(whole, device) {
       'Logged in with',
       factors.map(({ method, at }) => h('div', {}, named(method), ', ', ago(at))),
     ],
+    whole.rotation && ['Refresh token rotation', 'On'],
     ['Audience', named(whole.audience.join(', '))],
     ['Version', String(whole.version)],
   ]);

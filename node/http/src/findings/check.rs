@@ -135,6 +135,7 @@ checks! {
     WebhookFailing "webhook_failing" Warning;
     // What production needs.
     FewVoters "few_voters" Warning;
+    IssuerAtOneNode "issuer_at_one_node" Warning;
     ServiceMissing "service_missing" Warning;
     BackupMade "backup_made" Ok;
     BackupMissing "backup_missing" Warning;
@@ -147,11 +148,14 @@ checks! {
     UsersSeen "users_seen" Ok;
     UsersNotSeen "users_not_seen" Warning;
     StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
+    LogoutSafe "logout_safe" Ok;
+    LogoutUnsafe "logout_unsafe" Warning;
     LoginReturned "login_returned" Warning;
     LoginsArePlain "logins_are_plain" Warning;
     ValuesWillEnd "values_will_end" Warning;
     FieldUnmatched "field_unmatched" Warning;
     IdTokenUnlinked "id_token_unlinked" Warning;
+    ProviderLogouts "provider_logouts" Ok;
     // What `curfew doctor` sees from its machine.
     SettingWrong "setting_wrong" Failure;
     SettingDoubtful "setting_doubtful" Warning;

@@ -93,7 +93,34 @@ impl CheckedCluster<'_> {
                 .found(title, "Logins will stop if one machine fails.")
                 .step("Add nodes with `curfew cluster invite` until the cluster has three voters.")
         });
-        few.into_iter().chain(self.backups().provision()).collect()
+        few.into_iter()
+            .chain(self.issuer_at_one_node())
+            .chain(self.backups().provision())
+            .collect()
+    }
+
+    fn issuer_at_one_node(&self) -> Option<Finding> {
+        const REPORTED_MS: u64 = 24 * 3_600_000;
+        let members = &self.status.members;
+        // Members that advertise the same address are behind a load balancer.
+        let is_alone = |member: &&MemberStatus| {
+            members
+                .iter()
+                .filter(|other| other.api == member.api)
+                .count()
+                == 1
+        };
+        let uses = members
+            .iter()
+            .filter(is_alone)
+            .filter_map(|member| Some((member.health.as_ref()?.used_directly_at?, member.node_id)));
+        let (at, id) = uses.max()?;
+        (members.len() > 1 && self.now.ms_since(at) < REPORTED_MS).then(|| {
+            let title = format!("A service used node {id}'s own address for the issuer's keys or for introspection at {at}");
+            Check::IssuerAtOneNode
+                .found(title, "While that node is down, the service may reject valid JWTs.")
+                .step("Run a load balancer with `configs/proxies/issuer-haproxy.cfg`, and point the service's JWKS and introspection URLs to it. This finding clears a day after the last direct request.")
+        })
     }
 
     fn not_formed(&self) -> Finding {

@@ -147,7 +147,7 @@ impl CheckedLogouts<'_> {
             Check::LoginsMissing
                 .found(title, STAYS_IN)
                 .in_short("Logins are missing")
-                .step(format!("Every instance must store its sessions in Curfew, using the environment variables for `{application}`. Django requires `SESSION_ENGINE` and `SESSION_CACHE_ALIAS`, and Spring requires `spring-session-data-redis`."))
+                .step(format!("Every instance must store its sessions in Curfew, using the environment variables for `{application}`. Django requires `SESSION_ENGINE` and `SESSION_CACHE_ALIAS`, Spring Boot 3 requires `spring-session-data-redis`, and Spring Boot 4 requires `spring-boot-starter-session-data-redis`."))
                 .step("Then log in again, and log out on the provider's own page. This finding clears when that logout revokes a session.")
         })
     }
@@ -218,6 +218,23 @@ fn authority(url: &str) -> Option<String> {
             (false, _) => format!("{place}:80"),
         },
     )
+}
+
+/// Shows when a provider's logouts last worked. Other findings cover a provider that has sent none.
+pub(crate) fn last_logouts(added: &AddedProvider) -> Option<Finding> {
+    let received_at = added
+        .received_at
+        .max(added.logout_at)
+        .max(added.signal_at)?;
+    let revoked = match added.revoked_at {
+        Some(at) => format!("a logout last revoked a session at {at}"),
+        None => "no logout is known to have revoked a session".to_owned(),
+    };
+    let title = format!(
+        "The last logout from `{}` arrived at {received_at}; {revoked}",
+        added.provider.name
+    );
+    Some(Check::ProviderLogouts.found(title, ""))
 }
 
 fn signals_stopped(added: &AddedProvider) -> Option<Finding> {

@@ -4,6 +4,7 @@
 //! without reading a clock or contacting a node. `curfew doctor` adds findings about the machine
 //! that it runs on.
 
+pub(crate) mod application;
 mod backups;
 pub(crate) mod certificates;
 pub(crate) mod check;
@@ -13,4 +14,4 @@ pub(crate) mod production;
 pub(crate) mod refusals;
 #[cfg(test)]
 mod tests;
-mod words;
+pub(crate) mod words;

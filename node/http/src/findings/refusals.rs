@@ -1,33 +1,36 @@
 //! Findings about Redis commands that Curfew rejected.
 
+use super::application::quarantine_flag;
 use super::check::{Check, Finding};
 use super::words::count;
 use curfew_consensus::raft::MemberStatus;
 use curfew_model::domain::{RefusalKind, RefusedCommands};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// One finding for each application and kind, over all members that answer.
-pub(super) fn refusals(members: &[MemberStatus], is_shown: impl Fn(&str) -> bool) -> Vec<Finding> {
-    let all = members.iter().filter_map(|it| it.health.as_ref());
-    let mut merged = BTreeMap::<_, (u64, &RefusedCommands)>::new();
-    for refused in all
-        .flat_map(|it| &it.refused)
-        .filter(|it| is_shown(&it.application))
-    {
-        let key = (&refused.application, refused.kind);
-        let (sum, last) = merged.entry(key).or_insert((0, refused));
-        *sum = sum.saturating_add(refused.count);
-        if refused.last_at > last.last_at {
-            *last = refused;
-        }
-    }
-    merged
-        .into_values()
-        .filter_map(|(sum, last)| finding(sum, last))
-        .collect()
+/// The recent rejections on all members that respond.
+pub(crate) fn rejected(members: &[MemberStatus]) -> impl Iterator<Item = &RefusedCommands> {
+    let healths = members.iter().filter_map(|member| member.health.as_ref());
+    healths.flat_map(|health| &health.refused)
 }
 
-fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
+/// One finding for each application and kind of rejection.
+pub(super) fn refusals(members: &[MemberStatus], is_shown: impl Fn(&str) -> bool) -> Vec<Finding> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for refused in rejected(members).filter(|refused| is_shown(&refused.application)) {
+        groups
+            .entry((&refused.application, refused.kind))
+            .or_default()
+            .push(refused);
+    }
+    groups.values().filter_map(|group| finding(group)).collect()
+}
+
+fn finding(group: &[&RefusedCommands]) -> Option<Finding> {
+    let last = group.iter().max_by_key(|refused| refused.last_at)?;
+    let sum = group
+        .iter()
+        .map(|refused| refused.count)
+        .fold(0, u64::saturating_add);
     let name = &last.application;
     let (why, remedy) = match last.kind {
         RefusalKind::Command => (
@@ -36,7 +39,7 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
         ),
         RefusalKind::Script => (
             "with an unsupported script",
-            "Use a separate Redis server for the library that sends the script, or disable that feature.".to_owned(),
+            "Use a separate Redis server for the library that sends the script, or disable that feature. Redisson, including its Tomcat session manager, is unsupported: use Spring Session with Lettuce instead.".to_owned(),
         ),
         RefusalKind::Size => (
             "that exceeded the size limit",
@@ -45,7 +48,7 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
         RefusalKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error, or free up space if the disk is full.".to_owned()),
         RefusalKind::OldKey => (
             "that saved a login under the key of an ended session",
-            format!("If the application keeps the same session ID at login, these users either can't log in or stay logged in without a session that can be revoked. Generate a new ID at each login, or run `curfew applications fields {name} --new-key-at-login=false`."),
+            format!("If the application keeps the same session ID at login, these users either can't log in or stay logged in without a session that can be revoked. Run `curfew applications fields {name} --new-key-at-login=false {}`.", quarantine_flag()),
         ),
         RefusalKind::Copy => {
             let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);
@@ -60,10 +63,15 @@ fn finding(sum: u64, last: &RefusedCommands) -> Option<Finding> {
     };
     let commands = count(usize::try_from(sum).unwrap_or(usize::MAX), "Redis command");
     let title = format!("`{name}`: Curfew rejected {commands} {why}");
-    let effect = format!(
+    let mut effect = format!(
         "Pages may fail to load, or sessions may not be saved. The most recent error was at {}: {}.",
         last.last_at, last.last_error
     );
+    let errors = group.iter().map(|refused| &*refused.last_error);
+    let others = errors.filter(|error| last.kind.is_unsupported() && *error != last.last_error);
+    for error in others.collect::<BTreeSet<_>>() {
+        effect.extend([" Also: ", error, "."]);
+    }
     let finding = Check::ApplicationRefused.found(title, effect);
     Some(finding.in_short("Redis commands are rejected").step(remedy))
 }

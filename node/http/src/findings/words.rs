@@ -36,3 +36,15 @@ pub(super) fn nodes_with(ids: &[impl Display], one: &str, several: &str) -> Stri
 pub(super) fn since(moment: Option<Timestamp>) -> String {
     moment.map_or_else(String::new, |at| format!(" since {at}"))
 }
+
+/// Quotes text for a shell, unless it needs no quotes.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    match text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

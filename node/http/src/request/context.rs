@@ -15,7 +15,7 @@ use curfew_service::outbound::{Outbound, OutboundRules};
 use curfew_service::refusals::RefusalCounts;
 use curfew_telemetry::Telemetry;
 use std::ops::Deref;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -95,6 +95,8 @@ pub(crate) struct ApiContext {
     pub(crate) receipt_quota: ReceiptQuota,
     /// The certificates of the listeners.
     pub(crate) shown: Arc<ShownCertificates>,
+    /// When a client that cannot fail over last used this node's own address, or 0 if none has.
+    pub(crate) used_directly_at: AtomicU64,
 }
 
 impl Deref for ApiContext {
@@ -119,6 +121,7 @@ impl ApiContext {
                 unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
                 reported_cuts: Mutex::default(),
                 refusals: RefusalCounts::default(),
+                key_locks: Default::default(),
                 outbound: Outbound::new(deps.outbound),
                 provider_keys: Default::default(),
                 provider_limits: Default::default(),
@@ -132,6 +135,7 @@ impl ApiContext {
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             receipt_quota: ReceiptQuota::default(),
             shown,
+            used_directly_at: AtomicU64::new(0),
         }
     }
 }

@@ -5,6 +5,7 @@
 use super::admin::applications::SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
+use crate::findings::application::{LogoutEvidence, without_stored_sessions};
 use crate::findings::check::{Check, Finding, Level};
 use crate::findings::production::Production;
 use crate::findings::{logouts, refusals};
@@ -12,13 +13,14 @@ use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
 use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, NodeId, Timestamp};
+use curfew_model::domain::{ClusterId, NodeId, RefusalKind, Timestamp};
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The parts of the cluster's health that are relevant to the caller.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -76,39 +78,73 @@ pub struct KeyFacts {
 /// `GET /v1/findings`
 pub(crate) async fn for_key(call: Call) -> HandlerResult {
     let is_operator = call.caller.scopes.has(ApiScope::AdminRead);
-    let (mut checkup, provisions) =
-        run_checks(&call, is_operator, Some(call.caller.application())).await;
+    let own = call.caller.application();
+    let (mut checkup, provisions, status) = run_checks(&call, is_operator, Some(own)).await;
     checkup.findings.extend(provisions);
-    let mut reports: Vec<_> = StoreReport::all(&call.service().state()).collect();
-    reports.retain(|it| is_operator || it.application == call.caller.application());
-    for report in reports {
-        let unmatched = call.service().unmatched_paths(&report.application).await?;
-        checkup.findings.extend(report.findings(&unmatched));
-        let plain_logins = call.service().plain_logins(&report.application).await?;
-        checkup.findings.extend(report.plain_logins(plain_logins));
-        if call
-            .service()
-            .has_copied_sessions(&report.application)
-            .await?
-        {
-            let title = format!(
-                "{}: Django keeps a copy of each session",
-                report.application
-            );
-            checkup
-                .findings
-                .push(refusals::copied_sessions(&report.application, title));
-        }
-        for token in call.service().unlinked_tokens(&report.application).await? {
-            let state = call.service().state();
-            let finding = logouts::token_unlinked(&state, &report.application, &token);
-            checkup.findings.push(finding);
-        }
+    let mut names = BTreeSet::new();
+    if is_operator {
+        names.extend(StoreReport::all(&call.service().state()).map(|report| report.application));
+    }
+    let is_application = !is_operator || call.caller.added_application().is_some();
+    names.extend(is_application.then(|| own.to_owned()));
+    for name in names {
+        checkup
+            .findings
+            .extend(check_application(&call, &name, &status).await?);
     }
     call.service().check_caller()?;
     let state = call.shared.cluster.view().read();
+    let providers = state
+        .providers()
+        .filter(|added| is_operator || added.provider.application == own);
+    checkup
+        .findings
+        .extend(providers.filter_map(|added| logouts::last_logouts(added)));
     checkup.key = Some(KeyFacts::new(&call.caller, &state));
     Ok(HttpResponse::Ok().json(checkup))
+}
+
+/// The verdict on one application: whether it stores sessions, whether its users are visible, and
+/// whether its logouts hold.
+async fn check_application(
+    call: &Call,
+    name: &str,
+    status: &ClusterStatus,
+) -> Result<Vec<Finding>, Problem> {
+    let service = call.service();
+    let report = StoreReport::new(&service.state(), name);
+    let store = service.state().store_of(name).cloned().unwrap_or_default();
+    let mut findings = Vec::new();
+    let is_own = name == call.caller.application();
+    if report.sessions > 0 || is_own && store.behavior.has_stored {
+        let unmatched = service.unmatched_paths(name).await?;
+        let mut suggested = Vec::new();
+        if !report.has_visible_users {
+            suggested = service.survey(name).await?.user_fields;
+            suggested.retain(|path| !store.fields.user.contains(path));
+        }
+        findings = report.findings(service.state().stored_in(name), &unmatched, &suggested);
+    } else if is_own && call.caller.scopes.has(ApiScope::SessionsWrite) {
+        findings.push(without_stored_sessions(&service.state(), name));
+    }
+    let was_rejected = |kind| {
+        refusals::rejected(&status.members)
+            .any(|refused| refused.application == name && refused.kind == kind)
+    };
+    let mut holes = Vec::from_iter(report.plain_logins(service.plain_logins(name).await?));
+    if !was_rejected(RefusalKind::Copy) && service.has_copied_sessions(name).await? {
+        let title = format!("{name}: Django keeps a copy of each session");
+        holes.push(refusals::copied_sessions(name, title));
+    }
+    let is_in_doubt =
+        !holes.is_empty() || was_rejected(RefusalKind::Copy) || was_rejected(RefusalKind::OldKey);
+    let verdict = LogoutEvidence::new(&service.state(), name).verdict();
+    findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !is_in_doubt));
+    findings.extend(holes);
+    for token in service.unlinked_tokens(name).await? {
+        findings.push(logouts::token_unlinked(&service.state(), name, &token));
+    }
+    Ok(findings)
 }
 
 /// `GET /verdict`. A stale node rejects all console cookies, so it explains the reason, without
@@ -119,7 +155,7 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
         let detail = "send an API key with the admin:read scope as Authorization: Bearer <key>";
         return Err(Problem::new(Kind::ApiKeyMissing, detail));
     }
-    let (mut checkup, provisions) = run_checks(&call, has_details, None).await;
+    let (mut checkup, provisions, _) = run_checks(&call, has_details, None).await;
     if !has_details {
         checkup.nodes.clear();
     } else if call.shared.cluster.freshness().fresh {
@@ -128,12 +164,13 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(checkup))
 }
 
-/// The verdict, and apart from it the findings about what production needs.
+/// Returns the cluster's verdict, the findings about production readiness, and the status that they
+/// are based on.
 async fn run_checks(
     call: &Call,
     has_details: bool,
     application: Option<&str>,
-) -> (Checkup, Vec<Finding>) {
+) -> (Checkup, Vec<Finding>, ClusterStatus) {
     let cluster = &call.shared.cluster;
     let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
     let facts = health::checked_cluster(&call.shared, &status, has_details, application);
@@ -166,7 +203,7 @@ async fn run_checks(
             provisions.extend(production.ready());
         }
     }
-    (checkup, provisions)
+    (checkup, provisions, status)
 }
 
 impl NodeListeners {

@@ -17,6 +17,7 @@ use curfew_telemetry::Telemetry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Headers that a proxy adds to the request of another machine.
 const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
@@ -111,6 +112,8 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
             provision: None,
             refused: shared.refusals.recent(&shared.cluster),
             handshakes: shared.shown.api_failures.get(),
+            used_directly_at: Some(Timestamp(shared.used_directly_at.load(Ordering::Relaxed)))
+                .filter(|at| at.0 > 0),
             failing: failing.map(|it| (it.name, it.detail)).collect(),
             certificates: shared.shown.by_listener(),
         })

@@ -37,8 +37,8 @@ use super::oauth::endpoints::{Introspected, Metadata};
 use super::revocations::{AckRequest, AckResponse, RevocationList};
 use super::sessions::{
     self, AuthenticateRequest, ChangeRequest, DeviceList, EndDevicesRequest, EndRequest,
-    ExplainRequest, Explained, RevokeRequest, SessionAnswer, SessionPage, SessionsEnded,
-    StartRequest,
+    ExplainRequest, Explained, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage,
+    SessionsEnded, StartRequest,
 };
 use super::{admin, ca, console, oauth, openapi, providers};
 use super::{forward_auth, revocations};
@@ -122,8 +122,19 @@ routes! {
             => sessions::authenticate,
             takes AuthenticateRequest, gives 200 SessionAnswer<'static>,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate
-                SigningKeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict
+                SessionChanged SigningKeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict
                 IdempotencyKeyReused FirstAnswerGone TooManyIdempotentWrites];
+
+        /// Exchanges a refresh token for a JWT.
+        ///
+        /// If the response contains `refresh_token`, store it in place of the current token. A retired
+        /// token revokes its session and returns 401 `refresh_token_reused`. The request is always safe
+        /// to retry, and `Idempotency-Key` is ignored.
+        POST "/v1/sessions/refresh" API Needs(SessionsWrite), Read, []
+            => sessions::refresh,
+            takes RefreshRequest, gives 200 SessionAnswer<'static>,
+            or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
+                SigningKeysClosed NoLeader OutcomeUnknown];
 
         /// Revokes sessions.
         ///
@@ -955,6 +966,7 @@ mod tests {
         let patterns = [
             "/admin/v1/webhooks/{webhook}/test",
             "/v1/sessions/authenticate",
+            "/v1/sessions/refresh",
             "/v1/sessions/explain",
             "/v1/revocations/ack",
             "/oauth2/introspect",

@@ -53,7 +53,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         LINEAGE_LEVEL,
-        "the ancestors of a restored cluster, and restore drills",
+        "the ancestors of a restored cluster, restore drills, the quarantine of ended keys, observed \
+         application behavior, atomic hash updates, provider lifetime caps, refresh token rotation",
     ),
 ];
 
@@ -73,6 +74,15 @@ pub const PLAIN_KEYS_LEVEL: u32 = 22;
 pub const WATCHED_LOGOUTS_LEVEL: u32 = 22;
 /// From this level on, a restored cluster records the clusters that it replaces.
 pub const LINEAGE_LEVEL: u32 = 23;
+/// From this level on, ended keys can be quarantined, and the cluster records how applications and
+/// identity providers behave.
+pub const QUARANTINE_LEVEL: u32 = 23;
+/// From this level on, `apply` updates non-session hashes and restarts rate limit windows.
+pub const ATOMIC_UPDATES_LEVEL: u32 = 23;
+/// From this level on, a session can have a rotating refresh token.
+pub const ROTATION_LEVEL: u32 = 23;
+/// From this level on, members report whether services depend on their address.
+pub const DIRECT_USE_LEVEL: u32 = 23;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

@@ -3,12 +3,16 @@
 //! The explicit tags define the persisted format, so the order of the variants does not matter.
 //! Tags are never reused: a new variant gets a new tag.
 
+mod counter;
+mod hash;
 mod lifetime;
 mod plain;
 mod stored;
 mod task;
 mod webhook;
 
+pub use counter::*;
+pub use hash::*;
 pub use lifetime::*;
 pub use plain::*;
 pub use stored::*;
@@ -18,10 +22,10 @@ pub use webhook::*;
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId, EncryptedKind, Factor,
-    Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, NodeId, OF_APPLICATION,
-    OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLogout, Receipt, RevocationEntry,
-    SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord, StateLimit, StoreUuid,
-    Timestamp, TokenHash, WrappedSigningKey,
+    HashedRefreshToken, Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, NodeId,
+    OF_APPLICATION, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLogout, Receipt,
+    RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord, StateLimit,
+    StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -191,6 +195,8 @@ tagged! {
         60 => WritePlain(PlainWrite) since 22,
         /// Turns sessions into plain values, or back.
         61 => MoveKeys(MoveKeys) since 22,
+        /// Rotates a refresh token, or revokes its session if the token was reused.
+        62 => Refresh(Refresh) since 23,
     }
 }
 
@@ -320,6 +326,19 @@ pub struct Start {
     /// The login at a provider.
     #[serde(with = "Since::<21>")]
     pub link: Option<Link>,
+    /// Whether `token` is the secret of a rotating refresh token.
+    #[serde(with = "Since::<23>")]
+    pub rotation: bool,
+}
+
+/// Presents a refresh token that either rotates or has been reused. The outcome is the session, or a
+/// count if the session was revoked.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Refresh {
+    /// The presented token.
+    pub token: HashedRefreshToken,
+    /// The name of the API key.
+    pub by: String,
 }
 
 /// The session that a login replaces.
@@ -915,7 +934,7 @@ tagged! {
         /// This attempt does nothing, and no later one will. An earlier attempt may have been decided.
         43 => SequenceIdClosed(()),
         /// Nothing can be added to the plain value.
-        44 => NoCounter(CounterFault),
+        44 => BadValue(ValueFault),
     }
 }
 

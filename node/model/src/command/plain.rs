@@ -1,9 +1,10 @@
 //! The commands for non-session keys.
 
+use super::counter::{AddToCounter, ValueFault};
+use super::hash::HashUpdate;
 use super::lifetime::AskedLifetime;
 use crate::domain::{
     Blob, ImportOrigin, LogIndex, PlainContent, SealedSecret, SessionId, Timestamp, TokenHash,
-    exact_integer,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,8 @@ tagged! {
         5 => Import((Blob, ImportOrigin)),
         /// Deletes the value if it is imported, and no application has changed it.
         6 => DeleteImported(()),
+        /// Updates the fields of a hash.
+        7 => UpdateHash(HashUpdate) since 23,
     }
 }
 
@@ -56,49 +59,17 @@ pub struct SetPlain {
     pub must_exist: Option<bool>,
 }
 
-/// Adds to a counter.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct AddToCounter {
-    /// How much.
-    pub amount: i64,
-    /// The lifetime for a counter that has none, milliseconds.
-    pub first_ttl_ms: Option<u64>,
-}
-
-tagged! {
-    /// Why nothing can be added to a value.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum CounterFault {
-        /// The value is not a 64-bit integer.
-        1 => NoInteger(()),
-        /// The sum would overflow a 64-bit integer.
-        2 => Overflow(()),
-    }
-}
-
-impl AddToCounter {
-    /// The sum of the amount and the number in a value. A missing value counts as 0.
-    ///
-    /// # Errors
-    /// See [`CounterFault`].
-    pub fn sum(amount: i64, value: Option<&[u8]>) -> Result<i64, CounterFault> {
-        let number = value.map_or(Some(0), exact_integer);
-        let number = number.ok_or(CounterFault::NoInteger(()))?;
-        number.checked_add(amount).ok_or(CounterFault::Overflow(()))
-    }
-}
-
 impl PlainChange {
     /// Returns the key's content after the change at `now`, and a number. For a counter, the number
     /// is the new count. Otherwise it is 1 if the change was applied and 0 if not.
     ///
     /// # Errors
-    /// See [`CounterFault`].
+    /// See [`ValueFault`].
     pub fn applied_to(
         &self,
         old: Option<&PlainContent>,
         now: Timestamp,
-    ) -> Result<(Option<PlainContent>, i64), CounterFault> {
+    ) -> Result<(Option<PlainContent>, i64), ValueFault> {
         let after = |ms: Option<u64>| ms.map(|ms| now.plus_ms(ms));
         let old_expiry = old.and_then(|it| it.expires_at);
         let own = |value: &[u8], expires_at| PlainContent {
@@ -116,9 +87,18 @@ impl PlainChange {
                 (Some(own(&set.value.0, expires_at)), 1)
             }
             (Self::Add(add), _) => {
+                let old = old.filter(|_| old_expiry.is_some() || !add.restarts);
                 let sum = AddToCounter::sum(add.amount, old.map(|it| &*it.value.0))?;
                 let expires_at = old_expiry.or(after(add.first_ttl_ms));
                 (Some(own(sum.to_string().as_bytes(), expires_at)), sum)
+            }
+            (Self::UpdateHash(update), _) => {
+                let (new, result) = update.applied_to(old.map(|old| &*old.value.0))?;
+                let unchanged = old.filter(|old| new.as_deref() == Some(&old.value.0));
+                (
+                    unchanged.cloned().or_else(|| Some(own(&new?, old_expiry))),
+                    result,
+                )
             }
             (Self::Expire(ms), Some(old)) => (Some(own(&old.value.0, after(*ms))), 1),
             (Self::Delete(()), Some(_)) => (None, 1),

@@ -64,6 +64,12 @@ pub struct WriteFacts {
     pub read_after: LogIndex,
     /// The login at a provider, if the value has its ID token.
     pub link: Option<Box<Link>>,
+    /// A keyed digest of the value, if it has no user and the application has a quarantine.
+    #[serde(with = "Since::<23>")]
+    pub value_digest: Option<u64>,
+    /// Whether the application restored the login from a remember-me cookie.
+    #[serde(with = "Since::<23>")]
+    pub is_remembered: bool,
 }
 
 tagged! {
@@ -204,6 +210,9 @@ pub struct SetKeyRules {
     pub plain_quota_bytes: Option<u64>,
     /// Whether each login gets a new key.
     pub new_key_at_login: Option<bool>,
+    /// How long the key of an ended session is quarantined. 0 turns the quarantine off.
+    #[serde(with = "Since::<23>")]
+    pub quarantine_ms: Option<u64>,
 }
 
 /// What a node has found in values that it has read again.

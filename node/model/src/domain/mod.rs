@@ -17,6 +17,7 @@ mod provider;
 mod receipt;
 mod refused;
 mod revocation;
+mod rotation;
 pub(crate) mod rules;
 mod session;
 mod state_limit;
@@ -48,7 +49,8 @@ pub use keys::keyring::{
     Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
 pub use own_key::{
-    ImportOrigin, KeyNotes, SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey,
+    DropReason, ImportOrigin, KeyNotes, SESSION_KEY_MAX_BYTES, SUGGESTED_QUARANTINE_MS,
+    SessionFields, SessionWriter, StoredSessionKey,
 };
 pub use plain::{PLAIN_QUOTA_DEFAULT_BYTES, PlainContent, PlainKeys, exact_integer, plain_slot};
 pub use provider::{
@@ -61,6 +63,7 @@ pub use revocation::{
     AllScope, ChangeScope, OTHER_USER, Revocation, RevocationEntry, RevocationScope,
     RevokedSession, SessionScope, SigningKeyScope, UserScope,
 };
+pub use rotation::{HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Rotation};
 pub use rules::in_force::{Lingering, PolicyInForce};
 pub use rules::key_lifetime::StoredLifetime;
 pub use rules::policy::{

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 /// The longest key of an application, bytes.
 pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
+/// The quarantine that Curfew suggests. It is longer than an ordinary request, and shorter than the
+/// time that a person needs to log in again.
+pub const SUGGESTED_QUARANTINE_MS: u64 = 2_000;
 
 /// What decides about late writes under the key of a session that has ended. A write is late if its
 /// request read the session before the end.
@@ -52,6 +55,18 @@ pub struct KeyNotes {
     /// Whether a renewal has made it expire earlier, and the cluster has not noted that for a restore.
     #[serde(with = "Since::<22>")]
     pub is_shortened: bool,
+    /// Whether the key has been read since this ended session's quarantine passed.
+    #[serde(with = "Since::<23>")]
+    pub was_reopened: bool,
+    /// Why the most recent late save was dropped.
+    #[serde(with = "Since::<23>")]
+    pub drop_reason: Option<DropReason>,
+    /// A keyed digest of the last value, if the session is anonymous and has a quarantine.
+    #[serde(with = "Since::<23>")]
+    pub value_digest: Option<u64>,
+    /// Whether the application restored this login from a remember-me cookie.
+    #[serde(with = "Since::<23>")]
+    pub is_remembered: bool,
 }
 
 /// Where the values of an application have the user and the device. Each is a list of paths, of which
@@ -87,5 +102,41 @@ tagged! {
         3 => Unknown(()),
         /// Every login gets a new key.
         4 => NewKeyAtLogin(()),
+    }
+}
+
+impl SessionWriter {
+    /// Whether the framework may save a login under the key of an ended session.
+    #[must_use]
+    pub fn may_reuse_keys(self) -> bool {
+        matches!(self, Self::ReadsOnItsConnection(()) | Self::Unknown(()))
+    }
+}
+
+tagged! {
+    /// Why a save was classified as late.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum DropReason {
+        /// The connection last read the session before it ended.
+        1 => StaleRead(()),
+        /// A real login would have used a new key.
+        2 => OldKey(()),
+        /// The writer was not seen to read the key after the session ended.
+        3 => NotRead(()),
+        /// The key has not been read since its quarantine passed.
+        4 => Quarantine(()),
+    }
+}
+
+impl DropReason {
+    /// The reason's name in the API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::StaleRead(()) => "stale_read",
+            Self::OldKey(()) => "old_key",
+            Self::NotRead(()) => "not_read",
+            Self::Quarantine(()) => "quarantine",
+        }
     }
 }

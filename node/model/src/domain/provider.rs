@@ -37,6 +37,9 @@ pub struct Provider {
     /// The URLs that an operator has named.
     #[serde(with = "Since::<22>")]
     pub urls: ProviderUrls,
+    /// The maximum lifetime of a linked session, measured from its start.
+    #[serde(with = "Since::<23>")]
+    pub max_session_lifetime_ms: Option<u64>,
 }
 
 /// The URLs between a provider and the cluster, where they are not the usual ones.

@@ -28,6 +28,12 @@ pub enum RefusalKind {
 }
 
 impl RefusalKind {
+    /// Whether each different error of this kind identifies a different unsupported feature.
+    #[must_use]
+    pub fn is_unsupported(self) -> bool {
+        matches!(self, Self::Command | Self::Script)
+    }
+
     /// Its name in logs and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {

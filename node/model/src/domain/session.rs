@@ -1,7 +1,7 @@
 //! The session record, and queries on it that need no clock or I/O.
 
 use super::basic::text::NAME_MAX_BYTES;
-use super::{Actor, LogIndex, SessionId, StoredSessionKey, Timestamp, TokenHash};
+use super::{Actor, LogIndex, Rotation, SessionId, StoredSessionKey, Timestamp, TokenHash};
 use crate::codec::{Since, TextSince};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,9 @@ pub struct Session {
     /// Who acts as the user in this session; `None`: the user.
     #[serde(with = "Since::<18>")]
     pub actor: Option<Actor>,
+    /// Set if the session has a rotating refresh token instead of a session token.
+    #[serde(with = "Since::<23>")]
+    pub rotation: Option<Rotation>,
 }
 
 /// How a session ended.

@@ -3,6 +3,7 @@
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
+use curfew_model::command::AddToCounter;
 use curfew_model::domain::RefusalKind;
 use curfew_service::stored::StoredSessions;
 
@@ -18,19 +19,23 @@ pub(crate) async fn count(call: CommandCall<'_>) -> CommandReply {
         false => Some(amount),
     };
     let amount = amount.ok_or(CommandError::new("ERR decrement would overflow"))?;
+    let increment = AddToCounter {
+        amount,
+        first_ttl_ms: None,
+        restarts: false,
+    };
     Ok(Reply::Integer(
-        add(call.store, call.key(), amount, None).await?,
+        add(call.store, call.key(), increment).await?,
     ))
 }
 
-/// Returns the new count. A counter without a lifetime gets `first_ttl_ms`.
+/// Returns the new count.
 pub(crate) async fn add(
     store: StoredSessions<'_>,
     key: &[u8],
-    amount: i64,
-    first_ttl_ms: Option<u64>,
+    increment: AddToCounter,
 ) -> CommandResult<i64> {
-    let count = store.add(key, amount, first_ttl_ms).await?;
+    let count = store.add(key, increment).await?;
     count.ok_or_else(|| {
         CommandError::refusal(RefusalKind::Command, format!(
             "ERR INCR is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`{}",

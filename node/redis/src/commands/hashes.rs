@@ -4,9 +4,9 @@ use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
-use curfew_model::command::{AddToCounter, CounterFault};
+use curfew_model::command::HashUpdate;
+use curfew_model::domain::Blob;
 use curfew_values::StoredHash;
-use std::collections::BTreeSet;
 
 /// The maximum size of an `HMGET` reply. The command can request the same field many times.
 const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -17,55 +17,32 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
     if call.words.len() % 2 == 1 {
         return Err(CommandError::wrong_number(&String::from_utf8_lossy(name)));
     }
-    let pairs = (call.words.from(2).step_by(2)).zip(call.words.from(3).step_by(2));
-    let added = call
-        .store
-        .put_fields(call.key(), &StoredHash(pairs.collect()))
-        .await?;
+    let pairs =
+        (call.words.from(2).step_by(2).map(blob)).zip(call.words.from(3).step_by(2).map(blob));
+    let added = update(call, HashUpdate::Set(pairs.collect())).await?;
     Ok(if is_option(name, "HMSET") {
         Reply::OK
     } else {
-        Reply::count(added)
+        added
     })
 }
 
 /// `HSETNX key field value`
 pub(crate) async fn set_if_absent(call: CommandCall<'_>) -> CommandReply {
-    let (name, content) = (field(call), call.words.get(3).unwrap_or_default());
-    let set = call.store.change_hash(call.key(), |hash| {
-        let is_new = !hash.0.contains_key(name);
-        let new = is_new.then(|| (name.to_vec(), Some(content.to_vec())));
-        Ok((new.into_iter().collect(), is_new.into()))
-    });
-    set.await
+    let content = blob(call.words.get(3).unwrap_or_default());
+    update(call, HashUpdate::SetIfAbsent((blob(field(call)), content))).await
 }
 
 /// `HINCRBY key field n`
 pub(crate) async fn add(call: CommandCall<'_>) -> CommandReply {
-    let (name, amount) = (field(call), integer(call.words.get(3).unwrap_or_default())?);
-    let added = call.store.change_hash(call.key(), |hash| {
-        let sum = AddToCounter::sum(amount, hash.0.get(name).copied()).map_err(|fault| {
-            CommandError::new(match fault {
-                CounterFault::NoInteger(()) => "ERR hash value is not an integer",
-                CounterFault::Overflow(()) => "ERR increment or decrement would overflow",
-            })
-        })?;
-        let new = (name.to_vec(), Some(sum.to_string().into_bytes()));
-        Ok((vec![new], Reply::Integer(sum)))
-    });
-    added.await
+    let amount = integer(call.words.get(3).unwrap_or_default())?;
+    update(call, HashUpdate::Add((blob(field(call)), amount))).await
 }
 
 /// `HDEL key field ..`
 pub(crate) async fn delete(call: CommandCall<'_>) -> CommandReply {
-    let names: BTreeSet<_> = call.words.from(2).collect();
-    let deleted = call.store.change_hash(call.key(), |hash| {
-        let found = names.iter().filter(|it| hash.0.contains_key(**it));
-        let removed: Vec<_> = found.map(|it| (it.to_vec(), None)).collect();
-        let count = Reply::count(removed.len());
-        Ok((removed, count))
-    });
-    deleted.await
+    let names = call.words.from(2).map(blob);
+    update(call, HashUpdate::Delete(names.collect())).await
 }
 
 /// `HGET key field`
@@ -122,6 +99,16 @@ pub(crate) async fn contents(call: CommandCall<'_>) -> CommandReply {
         Ok(Reply::Array(hash.0.values().map(|it| copy(it)).collect()))
     })
     .await
+}
+
+async fn update(call: CommandCall<'_>, update: HashUpdate) -> CommandReply {
+    Ok(Reply::Integer(
+        call.store.update_hash(call.key(), update).await?,
+    ))
+}
+
+fn blob(bytes: &[u8]) -> Blob {
+    Blob(bytes.into())
 }
 
 async fn read(

@@ -63,6 +63,8 @@ kinds! {
     SessionChanged = 401 "session_changed" "The session has changed";
     /// The JWT expired too long ago to be exchanged.
     JwtTooOld = 401 "jwt_too_old_to_refresh" "The JWT expired too long ago to be exchanged";
+    /// A retired refresh token was presented, so its session was revoked.
+    RefreshTokenReused = 401 "refresh_token_reused" "The refresh token was reused";
     /// The user must authenticate again, or with another factor.
     Reauthenticate = 401 "reauthentication_required" "The user must authenticate again";
     /// The session belongs to another application.

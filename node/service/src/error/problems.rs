@@ -9,8 +9,8 @@ use curfew_consensus::feed::{AckError, SubscribeError};
 use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_consensus::raft::{BarrierError, CatchUpError, InitError, MembershipError, RewrapError};
 use curfew_crypto::tokens::{MINTED_MAX_BYTES, MintError};
-use curfew_model::command::CounterFault;
 use curfew_model::command::Refusal;
+use curfew_model::command::ValueFault;
 use curfew_model::domain::{Cause, SessionId, SessionStatus, StateLimit, Timestamp};
 use curfew_platform::clock::ACCEPT_COMMAND;
 
@@ -320,7 +320,7 @@ pub fn refused(refusal: Refusal) -> Problem {
     let refused = match refusal {
         Refusal::Overloaded(_) => Some(RefusedBy::Capacity),
         Refusal::Taken(()) => Some(RefusedBy::Token),
-        _ => None,
+        _ => return problem_of_refusal(refusal),
     };
     Problem {
         refused,
@@ -377,10 +377,17 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
             "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
         // Clients compare these two messages with the ones that Redis returns.
-        Refusal::NoCounter(CounterFault::NoInteger(())) => {
+        Refusal::BadValue(ValueFault::NoInteger(())) => {
             Problem::field("value is not an integer or out of range")
         }
-        Refusal::NoCounter(CounterFault::Overflow(())) => {
+        Refusal::BadValue(ValueFault::NoHash(())) => Problem::wrong_type(),
+        Refusal::BadValue(ValueFault::NoIntegerField(())) => {
+            Problem::field("hash value is not an integer")
+        }
+        Refusal::BadValue(ValueFault::TooLarge((bytes, max))) => Problem::too_large(format!(
+            "the value has {bytes} bytes, and session_data_max_bytes allows {max}; store less in the session, or raise the setting"
+        )),
+        Refusal::BadValue(ValueFault::Overflow(())) => {
             Problem::field("increment or decrement would overflow")
         }
         Refusal::Overloaded(StateLimit::Visitors) => Problem::new(

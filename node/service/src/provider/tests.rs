@@ -28,6 +28,7 @@ fn provider() -> Provider {
         }),
         urls: curfew_model::domain::ProviderUrls::default(),
         created_by: "root".to_owned(),
+        max_session_lifetime_ms: None,
     }
 }
 

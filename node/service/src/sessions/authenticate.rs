@@ -180,20 +180,28 @@ async fn serve(
             .policy()
             .rotate_on_reauthentication
     };
-    match presented.lesser_factors(&session, rotates) {
-        None => {
-            let minted = service.actors.jwt(&session, held, accepted.at).await?;
-            Ok((session, Some(minted)))
-        }
-        Some(factors) => {
-            let lesser = Arc::new(Session {
-                factors,
-                ..(*session).clone()
-            });
-            let minted = service.actors.jwt_apart(&lesser, held, accepted.at)?;
-            Ok((lesser, Some(minted)))
-        }
-    }
+    let lesser = presented.lesser_factors(&session, rotates);
+    let is_lesser = lesser.is_some();
+    let session = match lesser {
+        None => session,
+        Some(factors) => Arc::new(Session {
+            factors,
+            ..(*session).clone()
+        }),
+    };
+    let minted = match held {
+        // Otherwise a stolen JWT could renew itself forever, bypassing reuse detection.
+        Some(HeldJwt { jwt, says }) if session.rotation.is_some() => Minted {
+            jwt: jwt.into(),
+            issued_at: Timestamp(says.issued_at.saturating_mul(1_000)),
+            expires_at: presented.good_until(),
+            kid: (*says.kid).into(),
+            version: session.version,
+        },
+        _ if is_lesser => service.actors.jwt_apart(&session, held, accepted.at)?,
+        _ => service.actors.jwt(&session, held, accepted.at).await?,
+    };
+    Ok((session, Some(minted)))
 }
 
 /// The JWT that the caller presented, if any. The caller gets it back unchanged if enough of its
@@ -208,9 +216,9 @@ fn held_jwt<'a>(
     }
 }
 
-/// The error for a rejected extension. Because the request presents a credential, an unknown or
-/// ended session returns 401.
-fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
+/// The error for a rejected extension or refresh. Because the request presents a credential, an
+/// unknown or ended session returns 401.
+pub(super) fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(
             Kind::SessionNotFound,

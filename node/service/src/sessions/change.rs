@@ -9,7 +9,7 @@ use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::SessionToken;
+use curfew_crypto::tokens::hash_of_secret;
 use curfew_model::command::{Outcome, Patch, Refusal};
 use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
 use curfew_platform::random;
@@ -48,7 +48,7 @@ impl ServiceCall<'_> {
         let shown = change
             .rotates_token(&rules.policy, &present.session)
             .then(random::token_bytes);
-        let token = shown.map(|shown| SessionToken::from_bytes(shown).hash());
+        let token = shown.map(|shown| hash_of_secret(&shown, present.session.rotation.is_some()));
         let (is_conditional, service) = (change.expected.is_given(), self.service.clone());
         let compute = move |present: &Session| -> Result<Patch, Problem> {
             let patch = change.computed_from(present, token)?;

@@ -13,7 +13,7 @@ use crate::find::{self, FoundSession};
 use crate::jwt;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::claimed_session;
+use curfew_crypto::tokens::{RefreshToken, claimed_session};
 use curfew_model::command::{LISTED_MAX, Refusal, Selector, SessionVersion, UserSelector};
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
 use curfew_state::State;
@@ -140,7 +140,12 @@ impl ServiceCall<'_> {
     /// Finds a credential's session, whether active or ended. This is a strict read, so it reflects
     /// every previously acknowledged write.
     async fn session_of_credential(self, text: &str) -> Result<Option<FoundSession>, Problem> {
-        let presented = async { SessionCredential::read(text)?.open(self.service).await };
+        let presented = async {
+            match RefreshToken::session_hash(text) {
+                Some(hash) => Ok(VerifiedCredential::Token(hash)),
+                None => SessionCredential::read(text)?.open(self.service).await,
+            }
+        };
         let presented = match presented.await {
             Err(problem) if problem.kind() == Kind::TokenInvalid => return Ok(None),
             presented => presented?,

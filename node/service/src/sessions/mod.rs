@@ -6,6 +6,7 @@ pub mod change;
 mod data;
 pub mod end;
 pub mod fields;
+pub mod refresh;
 pub mod search;
 pub mod start;
 pub mod versions;

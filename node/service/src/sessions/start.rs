@@ -13,8 +13,8 @@ use crate::jwt;
 use crate::node::Service;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::{Mint, Minted, SessionToken};
-use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_crypto::tokens::{Mint, Minted, hash_of_secret};
+use curfew_model::codec::{APPLICATIONS_LEVEL, ROTATION_LEVEL};
 use curfew_model::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
 use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
 use curfew_platform::random;
@@ -48,6 +48,8 @@ pub struct NewSession {
     pub factors: Vec<Factor>,
     /// If `None`, the audience of the caller's application, or otherwise the cluster's default.
     pub audience: Option<Vec<String>>,
+    /// Whether the session gets a rotating refresh token instead of a session token.
+    pub rotation: bool,
 }
 
 impl ServiceCall<'_> {
@@ -63,6 +65,9 @@ impl ServiceCall<'_> {
         rules: &StartRules,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::SessionsWrite)?;
+        if new.rotation {
+            self.need_level(ROTATION_LEVEL, "rotation").await?;
+        }
         if let Some(earlier) = &new.earlier {
             self.may_replace()?;
             let target = RevokeTarget::Token(*earlier).shown(&self.state());
@@ -203,7 +208,7 @@ impl StartRules {
 /// Builds the `Start` command. `made` holds the generated session token, or `None` if the
 /// application supplied one.
 fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &Caller) -> Start {
-    let made = made.map(|bytes| SessionToken::from_bytes(bytes).hash());
+    let made = made.map(|bytes| hash_of_secret(&bytes, new.rotation));
     let own_token = made.is_none();
     Start {
         session_id: random::session_id(),
@@ -229,6 +234,7 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
         data: new.data,
         link: None,
         actor: None,
+        rotation: new.rotation,
     }
 }
 
@@ -293,5 +299,6 @@ fn draft(start: &Start, rules: &StartRules) -> Session {
         own_key: None,
         changed_at: 0,
         actor: None,
+        rotation: None,
     }
 }

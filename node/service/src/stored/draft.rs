@@ -115,6 +115,11 @@ pub(super) struct MovedSession {
 }
 
 impl Draft {
+    pub(super) fn first_key(&self) -> Option<TokenHash> {
+        let session = self.keys.first().map(|key| key.token);
+        session.or(self.plain.first().map(|key| key.slot))
+    }
+
     /// The entry of a key. `find` reads the key if this is its first use.
     pub(super) fn key(
         &mut self,

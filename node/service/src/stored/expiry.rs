@@ -77,9 +77,14 @@ impl StoredSessions<'_> {
         let ttl_ms = asked.ms();
         let lifetime = self.lifetime(present, ttl_ms);
         self.report_cut(lifetime, present.session.user_id.is_some());
+        let (expires_at, limit) = (
+            present.session.expires_at,
+            self.call.state().latest_expiry(&present.session),
+        );
+        let is_sufficient = expires_at == limit
+            || expires_at < limit && lifetime.is_kept_by(expires_at, self.call.now());
         let will_do = asked == AskedLifetime::Keep(())
-            || present.asked_ms == ttl_ms.map(|_| lifetime.asked_ms)
-                && lifetime.is_kept_by(present.session.expires_at, self.call.now());
+            || present.asked_ms == ttl_ms.map(|_| lifetime.asked_ms) && is_sufficient;
         (!will_do).then_some(RenewStoredSession {
             rev: present.session.rev,
             ttl_ms,

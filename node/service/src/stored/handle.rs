@@ -121,10 +121,13 @@ impl<'a> StoredSessions<'a> {
             session.user_id.is_some(),
             session.expires_at,
         );
-        let left_ms = |asked_ms| {
-            state
+        // A session at its maximum lifetime has no renewal margin to subtract.
+        let is_capped = expires_at == state.latest_expiry(&session);
+        let left_ms = |asked_ms| match is_capped {
+            true => expires_at.ms_since(now).min(asked_ms),
+            false => state
                 .stored_lifetime(Some(asked_ms), has_user)
-                .left_ms(expires_at, now)
+                .left_ms(expires_at, now),
         };
         Ok(Some(Present::new(session, data, now, left_ms)))
     }

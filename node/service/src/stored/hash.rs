@@ -3,10 +3,10 @@
 use super::draft::StoredValue;
 use super::handle::{Lifetime, StoredSessions, token_of};
 use super::write::Condition;
-use crate::error::Problem;
+use crate::error::{Problem, problems};
 use crate::scope::ApiScope;
-use bytes::Bytes;
-use curfew_model::codec::PLAIN_KEYS_LEVEL;
+use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, PLAIN_KEYS_LEVEL};
+use curfew_model::command::{HashUpdate, PlainChange, Refusal};
 use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
 
@@ -45,63 +45,66 @@ impl StoredSessions<'_> {
         Ok(read(&hash))
     }
 
-    /// Sets fields of a hash. Returns how many are new.
+    /// Updates a hash atomically, and returns the command's result. A hash without fields is deleted.
     ///
     /// # Errors
-    /// As [`Self::change_hash`].
-    pub async fn put_fields(self, key: &[u8], new: &StoredHash<'_>) -> Result<usize, Problem> {
-        let is_spring_save = new.is_spring_change() && !self.is_plain(key);
-        let added = self.change_hash(key, |old| {
-            let added = new.0.keys().filter(|it| !old.0.contains_key(*it)).count();
-            // Its session has ended. A hash with only these fields would fail each request of Spring.
-            let is_late = is_spring_save && old.0.is_empty();
-            // The command that follows renews the session.
-            let is_renewal =
-                new.only_spring_access_ms().is_some() && old.spring_idle_ms().is_some();
-            let fields = new.0.iter().filter(|_| !is_late && !is_renewal);
-            let fields = fields.map(|(name, it)| (name.to_vec(), Some(it.to_vec())));
-            Ok::<_, Problem>((fields.collect(), (added, is_late)))
-        });
-        let (added, is_late) = added.await?;
-        if is_late {
-            self.count_late_write();
-        }
-        Ok(added)
-    }
-
-    /// Changes a hash atomically. `change` returns the fields to set or to remove, and its result. A
-    /// hash without fields is deleted.
-    ///
-    /// # Errors
-    /// As [`Self::atomically`], and when the key has a string.
-    pub async fn change_hash<T, E: From<Problem>>(
-        self,
-        key: &[u8],
-        change: impl Fn(&StoredHash<'_>) -> Result<(FieldChanges, T), E>,
-    ) -> Result<T, E> {
+    /// As [`Self::atomically`], and if the key holds a string or a field cannot be incremented.
+    pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         self.must_know_hashes()?;
-        self.atomically(async |store| {
-            let found = store.value_to_change(key).await?;
-            let old = found.as_ref().map(StoredValue::hash).transpose()?;
-            let mut hash = old.unwrap_or_default();
-            let (fields, result) = change(&hash)?;
-            for (name, content) in &fields {
-                match content {
-                    Some(content) => hash.0.insert(name, content),
-                    None => hash.0.remove(name.as_slice()),
-                };
+        // `apply` updates a non-session hash, so concurrent updates never conflict. A session needs a
+        // transaction, because the node must find the user in the updated value.
+        let has_level = self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
+        if has_level
+            && self.draft.is_none()
+            && let Some(plain) = self.plain_key(key).await?
+        {
+            return self
+                .change_plain(plain, PlainChange::UpdateHash(update))
+                .await;
+        }
+        let updated = self.atomically(async |store| store.rewrite_hash(key, &update).await);
+        let (result, is_late) = updated.await?;
+        if is_late {
+            self.report_late_write(key, None);
+        }
+        Ok(result)
+    }
+
+    /// Returns the command's result, and whether it was dropped as a late save.
+    async fn rewrite_hash(self, key: &[u8], update: &HashUpdate) -> Result<(i64, bool), Problem> {
+        let found = self.value_to_change(key).await?;
+        let old = found.as_ref().map(|found| &*found.value);
+        let (new, result) = update
+            .applied_to(old)
+            .map_err(|fault| problems::refused(Refusal::BadValue(fault)))?;
+        let spring_idle_ms = |value: &[u8]| StoredHash::read(value)?.spring_idle_ms();
+        if let HashUpdate::Set(pairs) = update {
+            let set = StoredHash(
+                pairs
+                    .iter()
+                    .map(|(name, content)| (&*name.0, &*content.0))
+                    .collect(),
+            );
+            // The session has ended, and a hash with only these fields would fail every Spring request.
+            let is_late = old.is_none() && set.is_spring_change() && !self.is_plain(key);
+            // The next command renews the session, so the access time does not need to be stored.
+            let is_renewal =
+                set.only_spring_access_ms().is_some() && old.and_then(spring_idle_ms).is_some();
+            if is_late || is_renewal {
+                return Ok((result, is_late));
             }
-            let value = Bytes::from(hash.encode());
-            if hash.0.is_empty() && found.is_some() {
-                store.remove(&[key]).await?;
-            } else if !hash.0.is_empty() && found.as_ref().is_none_or(|it| it.value != value) {
-                let lifetime = hash.spring_idle_ms().map_or(Lifetime::Keep, Lifetime::Ms);
-                (store.put_value(key, &value, lifetime, Condition::Always)).await?;
+        }
+        match new {
+            new if new.as_deref() == old => {}
+            None => drop(self.remove(&[key]).await?),
+            Some(value) => {
+                let lifetime = spring_idle_ms(&value).map_or(Lifetime::Keep, Lifetime::Ms);
+                self.put_value(key, &value, lifetime, Condition::Always)
+                    .await?;
             }
-            Ok(result)
-        })
-        .await
+        }
+        Ok((result, false))
     }
 
     pub(super) fn must_know_hashes(self) -> Result<(), Problem> {
@@ -126,6 +129,3 @@ impl StoredSessions<'_> {
         Ok(value)
     }
 }
-
-/// Fields of a hash, each with its new content; `None` removes the field.
-pub type FieldChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;

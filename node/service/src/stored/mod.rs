@@ -26,7 +26,6 @@ mod write;
 
 pub use draft::StoredValue;
 pub use handle::{Lifetime, StoredSessions};
-pub use hash::FieldChanges;
 pub use import::{ImportRun, Imported, ImportedValue};
 pub use keys_read::KeysRead;
 pub use list::ListedKey;

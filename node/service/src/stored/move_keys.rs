@@ -3,8 +3,7 @@
 //! The leader scans all of the keys. A key that is used before the scan reaches it is converted
 //! immediately.
 
-use super::handle::keys_have_changed;
-use super::handle::{StoredSessions, token_of};
+use super::handle::{StoredSessions, keys_have_changed, other_application, token_of};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::node::Service;
@@ -188,6 +187,7 @@ impl StoredSessions<'_> {
         let Some(step) = step else { return Ok(()) };
         match self.write_for_a_read(command(store, step)).await {
             Err(problem) if problem.kind() == Kind::VersionMismatch => Err(keys_have_changed()),
+            Err(problem) if problem.is_taken() => Err(other_application()),
             Err(problem) => Err(problem),
             // The caller reads the state of this node next.
             Ok(()) => self.call.catch_up().await.map(drop),

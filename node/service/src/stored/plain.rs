@@ -4,9 +4,11 @@ use super::draft::StoredValue;
 use super::handle::{StoredSessions, keys_have_changed, token_of};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
+use curfew_model::codec::ATOMIC_UPDATES_LEVEL;
 use curfew_model::command::{AddToCounter, Command, PlainChange, PlainWrite, Refusal};
 use curfew_model::domain::{LogIndex, Owner, PlainContent, Timestamp, TokenHash, plain_slot};
 use curfew_platform::random;
+use curfew_state::ApplicationStore;
 use curfew_values::StoredHash;
 
 /// A key that is plain by the fields of one version.
@@ -16,6 +18,18 @@ pub(super) struct PlainKey<'k> {
     pub(super) token: TokenHash,
     pub(super) slot: TokenHash,
     fields_version: LogIndex,
+}
+
+impl<'k> PlainKey<'k> {
+    fn new(store: &ApplicationStore, key: &'k [u8]) -> Result<Self, Problem> {
+        let token = token_of(key)?;
+        Ok(Self {
+            key,
+            token,
+            slot: plain_slot(&store.application, &token),
+            fields_version: store.fields_version,
+        })
+    }
 }
 
 impl StoredSessions<'_> {
@@ -39,26 +53,34 @@ impl StoredSessions<'_> {
         if !store.plain.contains(key) {
             return Ok(None);
         }
-        let token = token_of(key)?;
-        Ok(Some(PlainKey {
-            key,
-            token,
-            slot: plain_slot(application, &token),
-            fields_version: store.fields_version,
-        }))
+        PlainKey::new(&store, key).map(Some)
     }
 
-    /// Increments the counter at a key and returns the new count. A counter without a TTL gets
-    /// `first_ttl_ms`. Returns `None` if the key is a session key.
+    /// Like [`Self::plain_key`], but also returns a non-session value that cannot be converted to a
+    /// session, so that it can still be deleted.
+    pub(super) async fn plain_key_to_delete(
+        self,
+        key: &[u8],
+    ) -> Result<Option<PlainKey<'_>>, Problem> {
+        let converted = self.plain_key(key).await;
+        let store = || self.call.state().store_of(self.application()).cloned();
+        match converted {
+            Err(problem) if problem.is_full() || problem.kind() == Kind::InsufficientScope => {
+                let store = store()
+                    .filter(|store| !store.plain.contains(key))
+                    .ok_or(problem)?;
+                PlainKey::new(&store, key).map(Some)
+            }
+            converted => converted,
+        }
+    }
+
+    /// Increments the counter at a key and returns the new count, or `None` if the key is a session
+    /// key.
     ///
     /// # Errors
     /// If the value is not a number, the quota is exhausted, or no leader responds.
-    pub async fn add(
-        self,
-        key: &[u8],
-        amount: i64,
-        first_ttl_ms: Option<u64>,
-    ) -> Result<Option<i64>, Problem> {
+    pub async fn add(self, key: &[u8], mut add: AddToCounter) -> Result<Option<i64>, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         let mut plain = self.plain_key(key).await?;
         if plain.is_none() {
@@ -66,10 +88,7 @@ impl StoredSessions<'_> {
             plain = self.plain_key(key).await?;
         }
         let Some(plain) = plain else { return Ok(None) };
-        let add = AddToCounter {
-            amount,
-            first_ttl_ms,
-        };
+        add.restarts &= self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
         let count = self.change_plain(plain, PlainChange::Add(add)).await;
         let is_hash = || {
             let content = self.plain_content(plain).ok().flatten();
@@ -138,7 +157,7 @@ impl StoredSessions<'_> {
     ) -> Result<(Option<PlainContent>, i64, bool), Problem> {
         let old = self.plain_content(key)?;
         let changed = change.applied_to(old.as_ref(), self.call.now());
-        let (new, number) = changed.map_err(|it| problems::refused(Refusal::NoCounter(it)))?;
+        let (new, number) = changed.map_err(|it| problems::refused(Refusal::BadValue(it)))?;
         let counts_for_import = *change == PlainChange::Delete(())
             && self.call.state().has_open_import(self.application());
         let is_needed = new != old || counts_for_import;
@@ -148,7 +167,10 @@ impl StoredSessions<'_> {
     fn plain_write(self, key: PlainKey<'_>, change: PlainChange) -> PlainWrite {
         let may_create = matches!(
             change,
-            PlainChange::Set(_) | PlainChange::Add(_) | PlainChange::Import(_)
+            PlainChange::Set(_)
+                | PlainChange::Add(_)
+                | PlainChange::Import(_)
+                | PlainChange::UpdateHash(_)
         );
         let (secrets, owner) = (&self.call.service.secrets, Owner::PlainKey(key.token));
         PlainWrite {

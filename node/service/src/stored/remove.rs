@@ -24,7 +24,7 @@ impl StoredSessions<'_> {
         self.call.caller.need(ApiScope::SessionsRevoke)?;
         let (mut tokens, mut sessions, mut plain) = (Vec::new(), Vec::new(), Vec::new());
         for key in keys {
-            if let Some(key) = self.plain_key(key).await? {
+            if let Some(key) = self.plain_key_to_delete(key).await? {
                 plain.push(key);
             } else {
                 tokens.push(token_of(key)?);

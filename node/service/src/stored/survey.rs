@@ -40,7 +40,9 @@ impl ServiceCall<'_> {
         let store = self.state().store_of(application).cloned();
         let fields = store.map(|it| it.fields.clone()).unwrap_or_default();
         let paths = [fields.user, fields.browser, fields.address].concat();
-        if paths.is_empty() || self.state().stored_in(application).sessions == 0 {
+        let counts = self.state().stored_in(application);
+        let is_logged_out = counts.with_user == 0 && self.state().has_visible_users(application);
+        if paths.is_empty() || counts.sessions == 0 || is_logged_out {
             return Ok(Vec::new());
         }
         let unmatched = self.sample(application, paths, |paths, key, data| {

@@ -1,7 +1,8 @@
 //! Writes that depend on earlier reads: `GETDEL`, `SET` with `GET`, and the commands after `WATCH`.
 //!
 //! The node runs the operations against a draft. A single log entry then checks the versions of all
-//! the keys involved and applies the writes. If a key has changed, the node starts over.
+//! the keys involved and applies the writes. If a key has changed, the node starts over. To avoid most of these
+//! conflicts, transactions on the same key and node commit one at a time.
 
 use super::draft::{Draft, DraftKey};
 use super::handle::{StoredSessions, token_of};
@@ -89,6 +90,7 @@ impl StoredSessions<'_> {
         watched: &WatchedKeys,
         work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
+        let mut guard = None;
         loop {
             self.catch_up().await?;
             if !self.has_versions(&watched.0) {
@@ -100,7 +102,11 @@ impl StoredSessions<'_> {
                 ..self
             })
             .await?;
-            if self.commit(watched, draft.into_inner()).await? {
+            let draft = draft.into_inner();
+            if let Some(key) = draft.first_key().filter(|_| guard.is_none()) {
+                guard = Some(self.call.service.key_locks.lock(key).await);
+            }
+            if self.commit(watched, draft).await? {
                 return Ok(Some(result));
             }
             if self.call.arrival.is_late(self.call.service.clock.boot()) {
@@ -169,7 +175,7 @@ impl StoredSessions<'_> {
                 "a transaction after WATCH that renames a key cannot start another session; no changes were made",
             ));
         }
-        let late = self.count_late(&writes, &starts);
+        let late = self.late_saves(&writes, &starts);
         let started = u64::from(!starts.is_empty());
         let mut starts = starts.into_iter().map(StoredWrite::Store);
         writes.extend(starts.next());
@@ -207,7 +213,11 @@ impl StoredSessions<'_> {
         };
         if is_done {
             self.write_rest(starts).await?;
-            (0..late).for_each(|_| self.count_late_write());
+            for key in draft.keys.iter().filter(|key| late.contains(&key.token)) {
+                let tombstone = self.call.state().last_drop(&key.token, self.application());
+                let name = key.new.as_ref().map_or(&[][..], |new| &new.key);
+                self.report_late_write(name, tombstone);
+            }
         } else {
             self.call.audit.forget();
         }
@@ -262,8 +272,8 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// How many of the values `apply` is going to drop. Its outcome does not tell.
-    fn count_late(self, writes: &[StoredWrite], starts: &[StoreSession]) -> usize {
+    /// The keys whose saves `apply` is going to drop, which its outcome does not report.
+    fn late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
         let (now, state) = (self.call.now(), self.call.state());
         let updates = writes.iter().filter_map(|write| match write {
             StoredWrite::Store(put) => Some(put),
@@ -271,9 +281,13 @@ impl StoredSessions<'_> {
         });
         let is_late = |put: &&StoreSession| {
             let present = state.active_by_token(&put.token, now);
-            state.ended_before(present.as_deref(), put).is_some()
+            state.blocking_tombstone(present.as_deref(), put).is_some()
         };
-        updates.chain(starts).filter(is_late).count()
+        updates
+            .chain(starts)
+            .filter(is_late)
+            .map(|put| put.token)
+            .collect()
     }
 
     async fn write_together(self, transaction: Transaction) -> Result<bool, Problem> {

@@ -79,6 +79,12 @@ impl ValueReader {
         self.store.as_ref()?.new_key_at_login
     }
 
+    pub(super) fn has_quarantine(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.quarantine_ms > 0)
+    }
+
     fn fields(&self) -> Option<&SessionFields> {
         self.store.as_ref().map(|store| &store.fields)
     }

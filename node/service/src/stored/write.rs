@@ -4,14 +4,18 @@ use super::draft::{NewValue, Present};
 use super::handle::keys_have_changed;
 use super::handle::{Lifetime, StoredSessions, other_application, token_of};
 use super::value::{ReadValue, ValueReader};
-use crate::error::{Kind, Problem};
+use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
+use aws_lc_rs::hmac;
 use bytes::Bytes;
-use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::codec::{APPLICATIONS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{
-    AskedLifetime, Command, PlainChange, PutCondition, SetPlain, StoreSession, WriteFacts,
+    AskedLifetime, Command, PlainChange, PutCondition, Refusal, SetPlain, StoreSession, ValueFault,
+    WriteFacts,
 };
-use curfew_model::domain::{Blob, RefusalKind, SessionWriter, TokenHash};
+use curfew_model::domain::{
+    Blob, DropReason, RefusalKind, SessionWriter, StoredSessionKey, TokenHash,
+};
 use curfew_platform::random;
 use curfew_telemetry::names;
 use curfew_values::{Reading, StoredHash, Writer, has_copy_in_database};
@@ -127,22 +131,31 @@ impl StoredSessions<'_> {
         let is_late = !is_stored
             && (condition == Condition::Always || self.login_has_ended(key, &token, value).await?);
         if is_late {
-            self.count_late_write();
-            self.report_late_write(key, &token);
+            let tombstone = self.call.state().last_drop(&token, self.application());
+            self.report_late_write(key, tombstone);
         }
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 
-    /// Most late writes are harmless. These two kinds show a wrong setting.
-    fn report_late_write(self, key: &[u8], token: &TokenHash) {
-        let login = self.call.state().last_login(token, self.application());
-        let dropped = login.and_then(|it| Some(it.own_key?.notes.dropped_writes));
+    /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
+    pub(super) fn report_late_write(self, key: &[u8], tombstone: Option<StoredSessionKey>) {
+        let notes = tombstone.map(|key| key.notes).unwrap_or_default();
+        let mut labels = vec![("application", self.application().to_owned())];
+        if let Some(reason @ DropReason::Quarantine(())) = notes.drop_reason {
+            labels.push(("reason", reason.name().to_owned()));
+        }
+        metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, &labels).increment(1);
         let (kind, said) = if has_copy_in_database(key) {
             (
                 RefusalKind::Copy,
                 "the save of an ended session was dropped, but Django has it in its database",
             )
-        } else if dropped >= Some(OLD_KEY_WRITES_MIN) && self.is_promised_new_keys(&self.reader()) {
+        } else if notes.dropped_writes >= OLD_KEY_WRITES_MIN
+            && notes
+                .drop_reason
+                .is_none_or(|reason| reason == DropReason::OldKey(()))
+            && self.is_promised_new_keys(&self.reader())
+        {
             (
                 RefusalKind::OldKey,
                 "the save was dropped because of --new-key-at-login",
@@ -157,12 +170,6 @@ impl StoredSessions<'_> {
     fn is_promised_new_keys(self, reader: &ValueReader) -> bool {
         let is_set = reader.new_key_at_login();
         is_set.unwrap_or_else(|| self.call.caller.gets_new_key_at_login())
-    }
-
-    pub(super) fn count_late_write(self) {
-        let application = self.application().to_owned();
-        metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application)
-            .increment(1);
     }
 
     /// Does a write that needs at most a renewal, and returns whether its condition held; `None` for
@@ -267,6 +274,9 @@ impl StoredSessions<'_> {
             fields_version: reader.version(),
             device: device.filter(|_| user_id.is_some()),
             link: link.map(Box::new),
+            value_digest: (user_id.is_none() && reader.has_quarantine())
+                .then(|| digest(key, value)),
+            is_remembered: found.is_remembered && self.call.state().has_level(QUARANTINE_LEVEL),
             ..WriteFacts::default()
         };
         let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);
@@ -316,9 +326,8 @@ impl StoredSessions<'_> {
             self.call.state().policy().session_data_max_bytes,
         );
         if bytes as u64 > max {
-            return Err(Problem::too_large(format!(
-                "the value has {bytes} bytes, and session_data_max_bytes allows {max}; store less in the session, or raise the setting"
-            )));
+            let fault = ValueFault::TooLarge((bytes as u64, max));
+            return Err(problems::refused(Refusal::BadValue(fault)));
         }
         Ok(())
     }
@@ -331,4 +340,13 @@ pub(super) fn as_other_application(problem: Problem) -> Problem {
     } else {
         problem
     }
+}
+
+/// Identifies a value without revealing it, because a tombstone does not contain its key.
+fn digest(key: &[u8], value: &[u8]) -> u64 {
+    let mac = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, &[b"value:", key].concat()),
+        value,
+    );
+    u64::from_be_bytes(*mac.as_ref().first_chunk().expect("the MAC has 32 bytes"))
 }

@@ -7,7 +7,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::ask;
 use crate::cli::terminal::show::{self, clean, word};
 use curfew_http::types::{
-    FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape, StoreReport,
+    FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape, StoreReport, shell_word,
 };
 
 /// `application` is the path of the application in the API.
@@ -30,6 +30,7 @@ pub(crate) fn run(
         end_logins: keys.end_logins.then_some(true),
         plain_quota_bytes: keys.quota_mib.map(|it| u64::from(it) << 20),
         new_key_at_login: keys.new_key_at_login,
+        quarantine_ms: keys.quarantine,
         dry_run: None,
     };
     let changes = [&change.user, &change.browser, &change.address]
@@ -37,6 +38,7 @@ pub(crate) fn run(
         .any(|it| it.is_some())
         || change.plain.is_some()
         || change.plain_quota_bytes.is_some()
+        || change.quarantine_ms.is_some()
         || change.new_key_at_login.is_some();
     let (client, path) = (client(target)?, format!("{application}/fields"));
     if change.plain.is_some() {
@@ -74,6 +76,13 @@ pub(crate) fn run(
         ))?;
     }
     proposal(&args.name, &shape).map_or(Ok(()), |command| console.print(&command))?;
+    let command = format!("curfew applications fields {}", quoted(&args.name));
+    if let Some(quarantine) = shape.keys.proposed_quarantine_ms.map(duration) {
+        console.print(&format!("\nA request in flight may undo a logout in this application. To prevent that, run:\n  {command} --quarantine {quarantine}"))?;
+    }
+    if shape.keys.proposes_new_key_at_login {
+        console.print(&format!("\nYou can also block late saves however slow they are, but this locks out any browser that keeps its session ID. Check that each login gets a new session ID, even after a revocation, then run:\n  {command} --new-key-at-login"))?;
+    }
     let is_doubtful = shape.stored.without_lifetime + shape.stored.unreadable > 0;
     if !changes && is_doubtful && shape.keys.proposed_plain.patterns.is_empty() {
         let name = quoted(&args.name);
@@ -147,6 +156,10 @@ fn settings(shape: &FieldsShape) -> String {
         ("except", listed(&keys.plain.exceptions)),
         ("quota", has_plain.then_some(quota)),
         (
+            "quarantine",
+            (keys.quarantine_ms > 0).then(|| duration(keys.quarantine_ms)),
+        ),
+        (
             "new key at login",
             keys.new_key_at_login.map(|it| word(&it)),
         ),
@@ -203,11 +216,7 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
         (paths.iter()).map(move |path| format!(" --{flag} {}", quoted(path)))
     });
     let (fields, plain): (String, _) = (flags.collect(), plain_flags(&shape.keys));
-    let new_key = shape.keys.proposes_new_key_at_login;
-    let flags = format!(
-        "{fields}{plain}{}",
-        if new_key { " --new-key-at-login" } else { "" }
-    );
+    let flags = format!("{fields}{plain}");
     (!flags.is_empty()).then(|| {
         let checks = [
             (
@@ -215,7 +224,6 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
                 "only a login sets the user field",
             ),
             (!plain.is_empty(), "no session matches the --plain patterns"),
-            (new_key, "each login gets a new session ID"),
         ];
         let checks: Vec<_> = checks
             .iter()
@@ -251,13 +259,13 @@ fn plain_flags(
     flags.filter(|_| !new.patterns.is_empty()).collect()
 }
 
-/// A word for a shell.
-fn quoted(text: &str) -> String {
-    let is_plain = text
-        .bytes()
-        .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
-    match is_plain {
-        true => text.to_owned(),
-        false => format!("'{}'", clean(text).replace('\'', r"'\''")),
+fn duration(ms: u64) -> String {
+    match ms % 1_000 {
+        0 => format!("{}s", ms / 1_000),
+        _ => format!("{ms}ms"),
     }
+}
+
+fn quoted(text: &str) -> String {
+    shell_word(&clean(text))
 }

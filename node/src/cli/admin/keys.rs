@@ -56,7 +56,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
     console.note(&match args.verb {
         KeysVerb::Rotate { .. } => format!("rotated at position {position}"),
         _ => {
-            format!("withdrawn at position {position}; sessions continue with their session tokens")
+            format!("withdrawn at position {position}; sessions continue with their session tokens. Restart every service that uses a plain JWT library, because it keeps accepting the cached key")
         }
     });
     confirmed::show(console, changed.confirmed.as_ref())

@@ -53,6 +53,7 @@ fn request(args: &AddProviderArgs) -> ProviderRequest {
         metadata_url: args.metadata_url.clone(),
         keys_url: args.keys_url.clone(),
         cluster_url: args.cluster_url.clone(),
+        max_session_lifetime_seconds: args.max_session_lifetime.map(|lifetime| lifetime.seconds()),
     }
 }
 
@@ -83,6 +84,12 @@ fn describe_provider(provider: &ProviderShape) -> String {
         (
             "signals audience",
             provider.signals_audience.as_ref().map(word),
+        ),
+        (
+            "max session lifetime",
+            provider
+                .max_session_lifetime_seconds
+                .map(|seconds| format!("{seconds}s")),
         ),
         ("linked sessions", Some(word(&provider.linked_sessions))),
     ];

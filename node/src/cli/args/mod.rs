@@ -1056,6 +1056,10 @@ pub(crate) struct KeyRuleArgs {
     /// off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(super) new_key_at_login: Option<bool>,
+    /// Block a login from returning under the same session ID for this long after it ends, such as
+    /// 2s. Use 0 to turn this off
+    #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
+    pub(super) quarantine: Option<u64>,
     /// Skip the confirmation prompt when logins become non-session keys or non-session keys become
     /// sessions
     #[arg(long)]
@@ -1442,6 +1446,18 @@ fn seconds(text: &str) -> Result<u64, String> {
     text.parse::<Interval>()
         .map(Interval::seconds)
         .map_err(str::to_owned)
+}
+
+/// Like [`seconds`], but also accepts zero and the unit `ms`.
+fn milliseconds(text: &str) -> Result<u64, &'static str> {
+    let ms = match text.strip_suffix("ms") {
+        Some(number) => number.parse().ok(),
+        None if matches!(text, "0" | "0s") => Some(0),
+        None => seconds(text)
+            .ok()
+            .map(|seconds| seconds.saturating_mul(1_000)),
+    };
+    ms.ok_or("expected a whole number followed by ms, s, or m, such as 2s")
 }
 
 /// The arguments of `curfew secret new`.

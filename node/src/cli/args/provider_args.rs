@@ -1,6 +1,7 @@
 //! The subcommands of `curfew providers` and `curfew webhooks`.
 
 use clap::{Args, Subcommand};
+use curfew_server::config::Interval;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -40,6 +41,10 @@ pub(crate) struct AddProviderArgs {
     /// Additional field of stored sessions that contains the ID token. Can be repeated
     #[arg(long, value_name = "PATH")]
     pub(crate) id_token_field: Vec<String>,
+    /// Expire linked sessions this long after login, such as 25m, so that they don't outlive the
+    /// provider's own session [default: no limit]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) max_session_lifetime: Option<Interval>,
     /// URL that the provider uses to reach the cluster, typically a proxy in front of all nodes
     /// [default: the cluster's issuer]
     #[arg(long, value_name = "URL")]

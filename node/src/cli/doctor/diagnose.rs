@@ -393,7 +393,14 @@ fn jwts(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
         application.audience.as_deref().or(Some(DEFAULT_AUDIENCE)),
         key.audience.as_deref(),
     );
-    let issuers = (application.issuer.as_deref(), key.issuer.as_deref());
+    // During an issuer change, CURFEW_ISSUER lists both the old and the new issuer.
+    let (listed, real) = (application.issuer.as_deref(), key.issuer.as_deref());
+    let matching = listed.and_then(|list| {
+        list.split(',')
+            .map(str::trim)
+            .find(|issuer| Some(*issuer) == real)
+    });
+    let issuers = (matching.or(listed), real);
     let compared = [
         (
             Check::AudienceWrong,

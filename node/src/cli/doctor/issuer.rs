@@ -20,7 +20,9 @@ pub(super) fn find(asked: &Probe, probes: &[Probe], trust: &ServerTrust) -> Opti
 }
 
 pub(super) fn check(issuer: &str, asked: &Probe, trust: &ServerTrust) -> Option<Finding> {
-    let issuer = to_probe(issuer, asked)?;
+    let Some(issuer) = to_probe(issuer, asked) else {
+        return at_member(issuer, asked);
+    };
     let server = ListenerUrl::new(issuer, "the issuer", trust).ok()?;
     // Any other result shows that a server is running, such as a proxy with its own certificate.
     let Err(ProbeFault::Unreachable(why)) = probe::public_keys(&server) else {
@@ -34,6 +36,26 @@ pub(super) fn check(issuer: &str, asked: &Probe, trust: &ServerTrust) -> Option<
         .step("If this is a DNS name or a load balancer, point it to the current nodes, and check that this machine can reach it.")
         .step("If that machine is gone, for example after a restore at a new address, run `curfew policy set issuer=URL` with the URL of a current node or load balancer. Then update CURFEW_ISSUER in each application, and the logout URL at each identity provider.");
     Some(finding)
+}
+
+/// Points out an issuer that is one node's address. The nodes raise `issuer_at_one_node` only after a
+/// service has come to depend on it.
+fn at_member(issuer: &str, asked: &Probe) -> Option<Finding> {
+    let checkup = &asked.checkup.as_ref()?.checkup;
+    let address = host_and_port(issuer)?;
+    let mut matching = checkup
+        .nodes
+        .iter()
+        .filter(|node| node.api.eq_ignore_ascii_case(&address));
+    let id = matching.next()?.node_id;
+    let is_reported = checkup
+        .findings
+        .iter()
+        .any(|finding| finding.name == Check::IssuerAtOneNode.name());
+    (checkup.nodes.len() > 1 && matching.next().is_none() && !is_reported).then(|| {
+        let title = format!("The JWT issuer is node {id}'s address. Curfew's verifiers don't depend on it, but plain JWT libraries would need a load balancer");
+        Check::JwtsFit.found(title, "")
+    })
 }
 
 /// Returns the issuer if a probe from this machine would be meaningful. Other findings cover the

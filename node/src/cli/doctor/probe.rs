@@ -118,7 +118,9 @@ pub(super) fn issuer(server: ListenerUrl) -> Option<String> {
 
 /// Requests the public keys without sending an API key.
 pub(super) fn public_keys(server: &ListenerUrl) -> Result<(), ProbeFault> {
-    match NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json")? {
+    match NodeClient::without_key(TIMEOUT, server.clone())
+        .examine("/.well-known/jwks.json?alg=all")?
+    {
         (200, _) => Ok(()),
         (status, text) => Err(refusal(status, &text)),
     }
@@ -183,7 +185,8 @@ fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
 
 /// Both listeners give the findings, but only `api` has the public keys.
 fn is_admin_listener(server: &ListenerUrl) -> bool {
-    let answer = NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json");
+    let answer =
+        NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json?alg=all");
     answer.is_ok_and(|(status, text)| status == 404 && !problem(&text).code.is_empty())
 }
 

@@ -164,6 +164,9 @@ impl State {
             Command::Extend(extend) => {
                 self.once(entry, drawn, |state| state.extend(entry, &extend))
             }
+            Command::Refresh(refresh) => {
+                self.once(entry, drawn, |state| state.refresh(entry, refresh))
+            }
             Command::Touch(touch) => here(self.touch(entry, &touch)),
             Command::Expire(expire) => here(self.expire(entry, &expire)),
             Command::Revoke(revoke) => self.once(entry, drawn, |state| state.revoke(entry, revoke)),

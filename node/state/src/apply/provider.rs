@@ -9,8 +9,8 @@ use crate::bounds::{PROVIDER_LOGOUTS_MAX, PROVIDERS_MAX};
 use crate::index::live::UserHash;
 use crate::providers::{AddedProvider, KeptLogout, LinkedSession};
 use crate::rows::StoredOutcome;
-use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
-use curfew_model::command::{Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
+use curfew_model::codec::{QUARANTINE_LEVEL, WATCHED_LOGOUTS_LEVEL};
+use curfew_model::command::{Event, Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
 use curfew_model::domain::{
     Attempts, Cause, Ending, Link, LogIndex, Provider, ProviderLogout, Session, StateLimit,
     StreamStatus, Timestamp,
@@ -58,6 +58,8 @@ impl State {
             stream: StreamStatus::default(),
             logout_at: None,
             signal_at: None,
+            received_at: old.and_then(|old| old.received_at),
+            revoked_at: old.and_then(|old| old.revoked_at),
         };
         self.tables.providers.put(added, &mut self.ledger);
         self.indexes.providers.set_providers(&self.tables);
@@ -109,9 +111,26 @@ impl State {
             let row = LinkedSession { rev, link };
             self.indexes.providers.add_link(&row);
             self.tables.links.put(&row, &mut self.ledger);
+            self.cap_lifetime(rev);
         }
         if let Some(kept) = self.logout_of(&link).cloned() {
             self.end_for_provider(entry, &kept, BTreeSet::from([rev]));
+        }
+    }
+
+    fn cap_lifetime(&mut self, rev: LogIndex) {
+        if let Some(old) = self.session_by_rev(rev)
+            && let Some(expires_at) = self.provider_deadline(&old)
+            && expires_at < old.expires_at
+        {
+            self.put_session(
+                &old,
+                Session {
+                    expires_at,
+                    ..Session::clone(&old)
+                },
+            );
+            self.ledger.tell(Event::Changed(rev));
         }
     }
 
@@ -152,8 +171,13 @@ impl State {
         };
         let ended = self.end_next(entry, kept);
         let at = self.has_level(WATCHED_LOGOUTS_LEVEL).then_some(entry.at);
+        let received_at = at.filter(|_| self.has_level(QUARANTINE_LEVEL));
         self.change_provider(provider, |added| {
             added.attempts.note(entry.at, None);
+            added.received_at = received_at;
+            if ended > 0 {
+                added.revoked_at = received_at;
+            }
             match is_signal {
                 true => added.signal_at = at,
                 false => added.logout_at = at,

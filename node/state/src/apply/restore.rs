@@ -97,6 +97,7 @@ impl State {
         }
         self.revoke_every_invitation();
         self.close_imports();
+        self.clear_anchors();
         self.end_plain_lifetimes();
         self.forget_plain(entry.at, usize::MAX);
         self.pause_restored_webhooks(entry);

@@ -37,6 +37,11 @@ impl State {
                 };
                 describe(what, self.session(&patch.session_id))
             }
+            // Whether the token was reused depends on the dropped entries before this one.
+            Command::Refresh(refresh) => describe(
+                "rotation or reuse of the refresh token of",
+                self.session_by_token(&refresh.token.secret),
+            ),
             Command::StoreSession(put) => self.describe_save(put),
             Command::EndStoredSession(end) => self.describe_deletion(&end.token),
             Command::Transaction(transaction) => (transaction.writes.iter())

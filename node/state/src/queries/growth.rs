@@ -5,7 +5,9 @@
 //! new command must be classified.
 
 use crate::State;
-use curfew_model::command::{Command, PlainChange, PlainWrite, StoreSession, StoredWrite};
+use curfew_model::command::{
+    Command, HashUpdate, PlainChange, PlainWrite, StoreSession, StoredWrite,
+};
 use curfew_model::domain::{Timestamp, plain_slot};
 
 /// How a command uses disk space, from least to most.
@@ -53,6 +55,7 @@ impl State {
             | Command::KeepReceipt(_)
             // Reads and renewals of existing sessions.
             | Command::Touch(_)
+            | Command::Refresh(_)
             | Command::RenewStoredSession(_)
             | Command::NoteSessionRead(_)
             | Command::NoteApplicationRead(_)
@@ -123,7 +126,10 @@ impl State {
                     _ => DiskUse::Growth,
                 }
             }
-            PlainChange::Add(_) | PlainChange::Import(_) => DiskUse::Growth,
+            PlainChange::UpdateHash(HashUpdate::Delete(_)) => DiskUse::Rewrite,
+            PlainChange::Add(_) | PlainChange::Import(_) | PlainChange::UpdateHash(_) => {
+                DiskUse::Growth
+            }
             PlainChange::Expire(_) | PlainChange::Delete(()) | PlainChange::DeleteImported(()) => {
                 DiskUse::Minimal
             }

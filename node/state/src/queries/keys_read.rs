@@ -1,11 +1,12 @@
 //! Queries about stored sessions and session data.
 
+use super::late_saves::was_deleted;
 use crate::State;
 use crate::rows::SessionData;
-use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
-use curfew_model::command::{PutCondition, StoreSession, StoredVersion};
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
-    LogIndex, Session, SessionStatus, SessionWriter, StoredLifetime, Timestamp, TokenHash,
+    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
 };
 use std::sync::Arc;
 
@@ -85,72 +86,10 @@ impl State {
         }
     }
 
-    /// The ended session that makes a write late: it has the same user, and the writer has not read the
-    /// key since. `present` is the active session under the key.
-    #[must_use]
-    pub fn ended_before(
-        &self,
-        present: Option<&Session>,
-        put: &StoreSession,
-    ) -> Option<Arc<Session>> {
-        // Most keys have had only one session, and then no record needs to be decoded.
-        let mut revs = self.indexes.by_token.candidates(&put.token.0);
-        let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
-        if has_no_tombstone
-            || matches!(put.condition, PutCondition::Moved(()))
-            || self.takes_lock(put)
-        {
-            return None;
-        }
-        let is_update = present.is_some_and(|present| present.user_id == put.user_id);
-        // A client that has connected again has read nothing. Its update brings no login back.
-        let has_reconnected = put.read == 0 && self.has_level(APPLICATIONS_LEVEL);
-        let mut ended = self
-            .sessions_under(&put.token, &put.client_id)
-            .filter(|session| session.ended.is_some() && session.user_id == put.user_id)
-            // Caches delete and store again, so a deleted key is closed only to its own framework.
-            .filter(|it| !was_deleted(it) || it.own_key.is_some_and(|it| it.writer == put.writer));
-        ended.find(|login| match put.writer {
-            _ if put.facts.has_new_key_at_login && !was_deleted(login) => !is_update,
-            SessionWriter::ReadsOnItsConnection(()) if has_reconnected => {
-                !is_update && !was_deleted(login)
-            }
-            SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
-            _ if is_update => false,
-            SessionWriter::NewKeyAtLogin(()) => true,
-            SessionWriter::NewKeyIfEmpty(()) if present.is_none() => true,
-            SessionWriter::NewKeyIfEmpty(()) | SessionWriter::Unknown(()) => {
-                !was_deleted(login) && !login.own_key.is_some_and(|key| key.was_read)
-            }
-        })
-    }
-
-    /// A late save replaces a value, so it has no `NX`. A lock has that, and comes again under its key.
-    pub(crate) fn takes_lock(&self, put: &StoreSession) -> bool {
-        put.condition == PutCondition::IfAbsent(())
-            && put.facts.is_unreadable
-            && put.user_id.is_none()
-            && self.has_level(PLAIN_KEYS_LEVEL)
-    }
-
     /// Whether the state has one session under a key, and certainly no other. Decodes nothing.
     #[must_use]
     pub fn has_one_record(&self, token: &TokenHash) -> bool {
         self.indexes.by_token.candidates(&token.0).take(2).count() == 1
-    }
-
-    /// Whether a read of this key must be recorded before it is answered. It then decides whether a
-    /// later write under the key is late.
-    #[must_use]
-    pub fn must_note_read(&self, token: &TokenHash, client_id: &str, now: Timestamp) -> bool {
-        let mut is_empty = true;
-        self.sessions_under(token, client_id).any(|session| {
-            if self.session_status(&session, now) == SessionStatus::Active {
-                is_empty = false;
-                return false;
-            }
-            needs_note(&session, is_empty)
-        })
     }
 
     /// Whether a login of this user has ended under a key that is empty at `now`. A change of it is
@@ -209,22 +148,4 @@ impl State {
     pub fn visitors(&self) -> u64 {
         self.indexes.visitors.len() as u64
     }
-}
-
-/// Whether an ended session must learn that its key was read. `is_empty`: the key has no session.
-pub(crate) fn needs_note(session: &Session, is_empty: bool) -> bool {
-    let writer = session
-        .own_key
-        .map_or(SessionWriter::Unknown(()), |key| key.writer);
-    let counts = match writer {
-        SessionWriter::ReadsOnItsConnection(()) | SessionWriter::NewKeyAtLogin(()) => false,
-        SessionWriter::NewKeyIfEmpty(()) => !is_empty,
-        SessionWriter::Unknown(()) => true,
-    };
-    counts && !was_deleted(session) && !session.own_key.is_some_and(|key| key.was_read)
-}
-
-/// Whether the application has deleted the session while it had no user.
-pub(crate) fn was_deleted(session: &Session) -> bool {
-    session.own_key.is_some_and(|key| key.notes.was_deleted)
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// How many sessions one count visits for each cause of an ending that no record has yet.
 const PENDING_VISITED_MAX: usize = 1_000;
+/// How long an ended login remains evidence that the user fields are correct.
+const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
 
 /// Counts stored sessions that have no ending in their record.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -29,10 +31,12 @@ pub struct StoredCounts {
     pub without_lifetime: u64,
     /// The logins that started under the key of a revoked login of their user.
     pub returned: u64,
-    /// The logins of an unknown framework that were seen to get a new key.
+    /// The logins in `with_reusable_key` that were seen to get a new key.
     pub with_new_key: u64,
     /// The logins of a framework that may use the key of an ended session again.
-    pub of_unknown_writers: u64,
+    pub with_reusable_key: u64,
+    /// The logins that were restored from a remember-me cookie.
+    pub remembered: u64,
 }
 
 impl StoredCounts {
@@ -46,7 +50,8 @@ impl StoredCounts {
             without_lifetime: combine(self.without_lifetime, other.without_lifetime),
             returned: combine(self.returned, other.returned),
             with_new_key: combine(self.with_new_key, other.with_new_key),
-            of_unknown_writers: combine(self.of_unknown_writers, other.of_unknown_writers),
+            with_reusable_key: combine(self.with_reusable_key, other.with_reusable_key),
+            remembered: combine(self.remembered, other.remembered),
         }
     }
 }
@@ -70,6 +75,7 @@ impl StoredIndex {
         };
         let (notes, has_user) = (key.notes, session.user_id.is_some());
         let is_unknown = key.writer == SessionWriter::Unknown(());
+        let is_reusable = has_user && key.writer.may_reuse_keys();
         let one = StoredCounts {
             sessions: 1,
             with_user: has_user.into(),
@@ -78,8 +84,9 @@ impl StoredIndex {
             cut_visitors: (notes.is_cut && !has_user).into(),
             without_lifetime: (notes.has_no_lifetime && (is_unknown || !has_user)).into(),
             returned: notes.has_returned.into(),
-            with_new_key: (notes.has_new_key && has_user && is_unknown).into(),
-            of_unknown_writers: (has_user && is_unknown).into(),
+            with_new_key: (notes.has_new_key && is_reusable).into(),
+            with_reusable_key: is_reusable.into(),
+            remembered: notes.is_remembered.into(),
         };
         let databases = self.0.entry(session.client_id.clone()).or_default();
         let counts = databases.entry(notes.database).or_default();
@@ -105,6 +112,24 @@ impl State {
     #[must_use]
     pub fn fields_version(&self, application: &str) -> LogIndex {
         self.store_of(application).map_or(0, |it| it.fields_version)
+    }
+
+    /// How long the keys of an application's ended sessions are quarantined.
+    #[must_use]
+    pub fn quarantine_ms(&self, application: &str) -> u64 {
+        self.store_of(application)
+            .map_or(0, |store| store.quarantine_ms)
+    }
+
+    /// Whether Curfew has recently identified a user in the application's stored sessions, even if
+    /// nobody is logged in now.
+    #[must_use]
+    pub fn has_visible_users(&self, application: &str) -> bool {
+        let ended_at = self
+            .store_of(application)
+            .and_then(|store| store.behavior.login_ended_at);
+        ended_at.is_some_and(|at| self.last_at().ms_since(at) < LOGIN_EVIDENCE_MS)
+            || self.stored_in(application).with_user > 0
     }
 
     /// How many bytes the plain values of an application may have.

@@ -22,7 +22,7 @@ pub(crate) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
 pub(crate) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
 pub use sessions::SessionData;
 pub(crate) use sessions::{Cutoff, Floor, Reach, UserReach};
-pub use stores::{ApplicationStore, Reindex};
+pub use stores::{ApplicationStore, Behavior, DroppedSaves, Reindex};
 pub(crate) use stores::{Exclusion, Import, KeyMove};
 
 use super::accepting::Accepting;

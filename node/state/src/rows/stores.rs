@@ -2,7 +2,7 @@
 
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::domain::{LogIndex, PlainKeys, SessionFields, Timestamp};
+use curfew_model::domain::{DropReason, LogIndex, PlainKeys, SessionFields, Timestamp};
 use serde::{Deserialize, Serialize};
 
 // Key space 26: the stores of applications. Key: the index of the entry that first wrote the row.
@@ -29,6 +29,12 @@ pub struct ApplicationStore {
     /// Whether each login gets a new key. `None`: the API key says that.
     #[serde(with = "Since::<22>")]
     pub new_key_at_login: Option<bool>,
+    /// How long reads don't reopen the key of an ended session. 0 means no quarantine.
+    #[serde(with = "Since::<23>")]
+    pub quarantine_ms: u64,
+    /// What the cluster has observed about the application.
+    #[serde(with = "Since::<23>")]
+    pub behavior: Behavior,
 }
 
 impl ApplicationStore {
@@ -37,6 +43,38 @@ impl ApplicationStore {
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
     }
+}
+
+/// How an application has treated its stored sessions since its user fields last changed.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Behavior {
+    /// Whether it has ever stored a session.
+    pub has_stored: bool,
+    /// When a session with a user last ended, rounded down to the hour.
+    pub login_ended_at: Option<Timestamp>,
+    /// Whether an ended login came from a framework that may reuse its key.
+    pub may_reuse_keys: bool,
+    /// Whether a login has taken over the key of an earlier session. `None` if that is unknown.
+    pub login_keeps_key: Option<bool>,
+    /// Whether a logout has left its key available to a new login. `None` until the first logout.
+    pub logout_keeps_key: Option<bool>,
+    /// The saves that were dropped under the current late-save settings.
+    pub dropped: Option<DroppedSaves>,
+    /// How long after its revocation a login last returned, under the current late-save settings.
+    pub returned_after_ms: Option<u64>,
+}
+
+/// A count of dropped saves, with details about the most recent one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DroppedSaves {
+    /// How many saves were dropped.
+    pub count: u64,
+    /// When the save arrived.
+    pub last_at: Timestamp,
+    /// How long before that its session had ended.
+    pub delay_ms: u64,
+    /// Why it was dropped.
+    pub reason: DropReason,
 }
 
 /// How the stored keys follow a change of the patterns.

@@ -199,6 +199,7 @@ fn start(user: &str, n: u8) -> Start {
         link: None,
         data: None,
         actor: None,
+        rotation: false,
     }
 }
 

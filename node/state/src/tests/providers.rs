@@ -20,6 +20,7 @@ pub(super) fn provider() -> Provider {
         signals: None,
         created_by: "root".to_owned(),
         urls: ProviderUrls::default(),
+        max_session_lifetime_ms: None,
     }
 }
 
@@ -387,4 +388,58 @@ fn restore_of_an_older_backup_keeps_later_logouts() {
     backup.reload();
     assert_eq!(backup.state.count_active_at(backup.now), 1);
     assert!(backup.state.logout_of(&link(Some("a"), 10)).is_some());
+}
+
+#[test]
+fn provider_caps_the_lifetime_of_linked_sessions() {
+    let mut world = World::with_provider();
+    let second = world.now.unix_seconds();
+    world.save_linked(EXPRESS, 1, Some(link(Some("a"), second)));
+    let max_session_lifetime_ms = Some(10 * MINUTE);
+    world.run(Command::AddProvider(Box::new(Provider {
+        max_session_lifetime_ms,
+        ..provider()
+    })));
+    let deadline = world.now.plus_ms(10 * MINUTE);
+    world.save_linked(EXPRESS, 2, Some(link(Some("b"), second)));
+    let Outcome::Session(started) = world.start_linked(3, link(Some("c"), second)) else {
+        panic!("the login failed")
+    };
+    assert_eq!(started.expires_at, deadline);
+    world.save_linked(EXPRESS, 4, None);
+
+    world.wait(9 * MINUTE);
+    world.save_linked(EXPRESS, 1, None);
+    world.save_linked(EXPRESS, 2, Some(link(Some("b"), second + 540)));
+    world.run(Command::Extend(curfew_model::command::Extend {
+        session_id: id(3),
+        ttl_ms: HOUR,
+    }));
+    let active_at =
+        |at| [1, 2, 3, 4].map(|key| world.state.active_by_token(&token(key), at).is_some());
+    assert_eq!(active_at(world.now), [true; 4]);
+    assert_eq!(active_at(deadline), [false, false, false, true]);
+    world.save_linked(EXPRESS, 5, Some(link(Some("a"), second)));
+    let renamed = world.state.session_by_token(&token(5)).unwrap();
+    assert_eq!(
+        renamed.expires_at,
+        deadline.plus_ms(curfew_model::domain::PROVIDER_LEEWAY_MS)
+    );
+    world.state.assert_consistent();
+}
+
+#[test]
+fn provider_records_its_last_logout_and_its_last_revocation() {
+    let mut world = World::with_provider();
+    world.start_linked(1, link(Some("a"), 10));
+    world.log_out(Some("a"), 11);
+    let revoked_at = world.now;
+    world.wait(MINUTE);
+    world.log_out(Some("b"), 12);
+    world.run(Command::AddProvider(Box::new(provider())));
+    let added = world.state.provider("id").unwrap();
+    assert_eq!(
+        (added.received_at, added.revoked_at),
+        (Some(world.now), Some(revoked_at))
+    );
 }

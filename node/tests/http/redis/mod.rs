@@ -8,6 +8,7 @@ mod plain;
 mod refused;
 mod scripts;
 mod stored;
+mod verdicts;
 
 use crate::node::{HttpNode, KEY, Stopper, start_shared, start_with};
 use curfew_server::config::{Config, Listen};

@@ -5,8 +5,10 @@ use crate::node::KEY;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::thread;
 use test_support::redis::bulk;
+use test_support::wait_until;
 
 fn plain(patterns: &[&str]) -> Value {
     json!({"plain": {"patterns": patterns}})
@@ -225,4 +227,66 @@ fn import_brings_no_used_token_back() {
         .body;
     shop.import(json!({"source": "old", "sessions": [], "removed": page["keys"]}));
     shop.expect(&[("EXISTS t:3", ":0"), ("EXISTS t:2", ":1")]);
+}
+
+#[test]
+fn concurrent_hash_increments_lose_no_count() {
+    let mut shop = Shop::with_plain("hash-counter", &["plain-hash"]);
+    for key in ["plain-hash", "session-hash"] {
+        let count = || {
+            let mut redis = node().redis_as(&shop.key);
+            (0..10)
+                .map(|_| redis.say(&format!("HINCRBY {key} n 1")))
+                .collect::<Vec<_>>()
+        };
+        let replies: BTreeSet<_> = thread::scope(|scope| {
+            let clients: Vec<_> = (0..16).map(|_| scope.spawn(count)).collect();
+            clients
+                .into_iter()
+                .flat_map(|client| client.join().unwrap())
+                .collect()
+        });
+        assert_eq!(
+            replies,
+            (1..=160).map(|sum| format!(":{sum}\r\n")).collect()
+        );
+        shop.expect(&[(&format!("HGET {key} n"), &bulk("160"))]);
+    }
+}
+
+#[test]
+fn non_session_hash_keeps_its_ttl_type_and_size_limit() {
+    let half = "x".repeat(40_000);
+    Shop::with_plain("plain-hashes", &["?"]).expect(&[
+        ("HSET h a 1 b x a 2", ":2"),
+        ("EXPIRE h 5999", ":1"),
+        ("HSETNX h a 9", ":0"),
+        ("HINCRBY h a -5", ":-3"),
+        ("HINCRBY h b 1", "-ERR hash value is not an integer"),
+        (&format!("HSET h c {half}"), ":1"),
+        (&format!("HSET h d {half}"), "-ERR the value has"),
+        ("TTL h", ":5"),
+        ("HDEL h a a b c d", ":3"),
+        ("SET h text NX", OK),
+        ("HINCRBY h a 1", "-WRONGTYPE"),
+    ]);
+}
+
+#[test]
+fn value_that_cannot_become_a_session_can_be_deleted() {
+    let (mut owner, mut stuck) = (
+        Shop::new("key-owner"),
+        Shop::with_plain("stuck", &["contested"]),
+    );
+    owner.expect(&[("SET contested mine", OK)]);
+    stuck.expect(&[("SET contested ours", OK)]);
+    node().post(&stuck.fields(), &plain(&[])).expect(200, "");
+    stuck.expect(&[
+        ("GET contested", "-NOPERM the key belongs to another"),
+        ("DEL contested", ":1"),
+    ]);
+    wait_until("the conversion finishes", || {
+        node().get(&stuck.fields()).body["stored"]["reading_again"] == false
+    });
+    owner.expect(&[("GET contested", &bulk("mine"))]);
 }

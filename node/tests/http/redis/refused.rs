@@ -32,6 +32,12 @@ fn each_kind_of_refusal_is_a_finding() {
         );
     }
     assert!(found[0].contains("3 Redis commands") && found[0].contains("`hits:`"));
+    assert!(
+        found[0].contains("SADD") && found[0].contains("JSON.GET"),
+        "{}",
+        found[0]
+    );
+    assert!(found[1].contains("Redisson"));
     assert_eq!(other.findings("application_refused"), [""; 0]);
     let status = node().get("/admin/v1/cluster").expect(200, "").body;
     assert!(

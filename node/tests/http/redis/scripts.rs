@@ -204,3 +204,20 @@ fn window_begins_with_its_first_count() {
         ),
     ]);
 }
+
+#[test]
+fn rate_limit_redis_discards_a_count_without_a_ttl() {
+    let mut shop = Shop::with_plain("late-decrements", &["n"]);
+    for hit in [
+        "EVALSHA 895b92e1712734e1b464999be23953485475357b 1 n 600000",
+        "EVALSHA 81dbecea94d2d10514719b20ed51faf711529d9d 1 n 0 600000",
+        "EVALSHA 81dbecea94d2d10514719b20ed51faf711529d9d 1 n 1 600000",
+    ] {
+        shop.expect(&[
+            ("DECRBY n 5", ":-5"),
+            (hit, "*2\r\n:1\r\n"),
+            (hit, "*2\r\n:2\r\n"),
+            ("DEL n", ":1"),
+        ]);
+    }
+}

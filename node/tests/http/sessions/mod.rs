@@ -10,5 +10,6 @@ mod keyed;
 mod life;
 mod own_sessions;
 mod own_tokens;
+mod refresh;
 mod session_data;
 mod visitors;

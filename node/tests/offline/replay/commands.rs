@@ -45,7 +45,7 @@ commands! {
         Exclude 2, ChangeCa 4, AddProvider 2, RemoveProvider 1, LogOut 3, ContinueLogout 1,
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
-        RevokeInvitation 1, Patch 2, Extend 2, Touch 3, RetireSigningKeys 4;
+        RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -78,6 +78,7 @@ impl<'a> Generator<'a> {
                 session_id: self.pick(self.active())?.id,
                 ttl_ms: self.below(600_000),
             }),
+            Kind::Refresh => Command::Refresh(self.refresh()?),
             Kind::Touch => Command::Touch(Touch {
                 seen: vec![(self.pick(self.active())?.rev, self.now)],
             }),
@@ -211,6 +212,7 @@ impl Generator<'_> {
             factors: Vec::new(),
             audience: vec![client_id.clone()],
             own_token: self.one_in(4),
+            rotation: self.one_in(2),
             visitor: replaced(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,
@@ -221,6 +223,24 @@ impl Generator<'_> {
             link: self.link(&client_id),
             client_id,
         }
+    }
+
+    fn refresh(&self) -> Option<Refresh> {
+        let rotating = self
+            .active()
+            .into_iter()
+            .filter(|session| session.rotation.is_some());
+        let nonce = || TokenHash([self.one_of([0, 1, 2]); 32]);
+        let token = HashedRefreshToken {
+            secret: self.pick(rotating)?.token,
+            parent: nonce(),
+            nonce: nonce(),
+            issued_at: self.one_of([Timestamp(0), self.now]),
+        };
+        Some(Refresh {
+            token,
+            by: "root".to_owned(),
+        })
     }
 
     fn patch(&self) -> Option<Patch> {
@@ -271,6 +291,8 @@ impl Generator<'_> {
                 fields_version: self.sometimes_stale(self.state.fields_version(&client_id)),
                 origin: is_import.then(|| self.origin()),
                 link: self.link(&client_id).map(Box::new),
+                value_digest: self.one_in(2).then(|| self.below(2)),
+                is_remembered: user_id.is_some() && self.one_in(8),
                 ..WriteFacts::default()
             },
             user_id,
@@ -319,15 +341,18 @@ impl Generator<'_> {
             token: self.session_key(),
             name: Some(self.sealed()),
             database: 0,
-            change: match self.below(12) {
+            change: match self.below(14) {
                 0 | 1 => PlainChange::Add(AddToCounter {
                     amount: self.one_of([1, -3, i64::MAX]),
                     first_ttl_ms: self.ttl_ms(),
+                    restarts: self.one_in(2),
                 }),
                 2 => PlainChange::Expire(self.ttl_ms()),
                 3 | 4 => PlainChange::Delete(()),
                 5 => PlainChange::Import((self.blob(), self.origin())),
                 6 => PlainChange::DeleteImported(()),
+                7 => PlainChange::UpdateHash(HashUpdate::Add((self.blob(), 1))),
+                8 => PlainChange::UpdateHash(HashUpdate::Set(vec![(self.blob(), self.blob())])),
                 _ => PlainChange::Set(SetPlain {
                     value: self.blob(),
                     lifetime: self.lifetime(),
@@ -372,6 +397,7 @@ impl Generator<'_> {
                 ends_logins: self.one_in(2),
                 plain_quota_bytes: self.one_in(4).then(|| self.below(4_000)),
                 new_key_at_login: self.one_in(4).then(|| self.one_in(2)),
+                quarantine_ms: self.one_in(2).then(|| self.below(3) * 1_000),
             },
         }
     }
@@ -482,6 +508,7 @@ impl Generator<'_> {
             signals: None,
             created_by: "root".to_owned(),
             urls: ProviderUrls::default(),
+            max_session_lifetime_ms: self.one_in(3).then(|| 1_000 + self.below(600_000)),
         }
     }
 

@@ -860,5 +860,6 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         link: None,
         data: None,
         actor: None,
+        rotation: false,
     }
 }

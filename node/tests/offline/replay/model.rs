@@ -467,6 +467,7 @@ impl Model {
             own_key: None,
             changed_at: 0,
             actor,
+            rotation: None,
         };
         self.sessions.insert(
             index,

@@ -21,6 +21,12 @@ pub struct MemberEndpoints {
 }
 
 impl Cluster {
+    /// The advertised address of this node's `api` listener.
+    #[must_use]
+    pub fn api_address(&self) -> &str {
+        &self.0.local.settings.endpoints.api.address
+    }
+
     /// Asks all members for their endpoints. The list is ordered by id, and includes this node.
     pub async fn client_endpoints(&self) -> Vec<MemberEndpoints> {
         let asked = self.member_addresses().into_keys().map(async |node_id| {

@@ -368,6 +368,9 @@ pub struct MemberHealth {
     /// What it has of the things that production needs.
     #[serde(with = "codec::Since::<22>")]
     pub provision: Option<ProductionReadiness>,
+    /// When a plain JWT library or an introspection client last used this node's own address.
+    #[serde(with = "codec::Since::<23>")]
+    pub used_directly_at: Option<Timestamp>,
 }
 
 /// What a node has of the things that production needs.

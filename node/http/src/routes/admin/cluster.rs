@@ -721,6 +721,7 @@ mod tests {
                     }),
                 )]
                 .into(),
+                used_directly_at: None,
             }),
         };
         let node = NodeStatus {

@@ -1,14 +1,16 @@
 //! Reports the keys and fields in an application's stored sessions. Also configures which fields
 //! identify the user and the device, and which keys are non-session keys.
 
+use crate::findings::application::LogoutEvidence;
 use crate::findings::logouts::linking_command;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
+use curfew_model::codec::QUARANTINE_LEVEL;
 use curfew_model::command::{Command, SetFields, SetKeyRules};
-use curfew_model::domain::PlainKeys;
+use curfew_model::domain::{PlainKeys, SUGGESTED_QUARANTINE_MS};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
@@ -26,6 +28,8 @@ const PATTERNS_MAX: usize = 32;
 const PATTERN_MAX_BYTES: usize = 128;
 /// The highest quota of plain values. Every node keeps them in memory.
 const QUOTA_MAX_BYTES: u64 = 16 << 30;
+/// The longest quarantine, which must be much shorter than the lifetime of a tombstone.
+const QUARANTINE_MAX_MS: u64 = 600_000;
 /// How long the response to a change waits for the leader to read the sessions again.
 const REINDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,6 +57,11 @@ pub struct FieldsRequest {
     /// Whether each login gets a new session ID. Overrides the option on the API keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_key_at_login: Option<bool>,
+    /// For this long after a login ends, reading its key does not allow the same user to log in under
+    /// that key again. The default is 0, which turns the quarantine off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = QUARANTINE_MAX_MS))]
+    pub quarantine_ms: Option<u64>,
     /// If `true`, nothing is changed, and the response includes `moves`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
@@ -86,6 +95,12 @@ pub struct KeysShape {
     pub proposed_plain: PlainKeysShape,
     /// Whether the logins need `new_key_at_login` and have all used new keys so far.
     pub proposes_new_key_at_login: bool,
+    /// How long the key of an ended login is quarantined, or 0 if it isn't.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub quarantine_ms: u64,
+    /// The suggested quarantine, if the application needs one and has none.
+    pub proposed_quarantine_ms: Option<u64>,
     /// In a dry run, how the new patterns would affect the stored keys.
     pub moves: Option<MovesShape>,
 }
@@ -196,6 +211,7 @@ impl WriteRequest for ChangeFields {
             end_logins,
             plain_quota_bytes,
             new_key_at_login,
+            quarantine_ms,
             dry_run,
         } = call.body().await?.read()?;
         for (member, paths) in [
@@ -212,11 +228,17 @@ impl WriteRequest for ChangeFields {
                 "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
             )));
         }
+        if quarantine_ms > Some(QUARANTINE_MAX_MS) {
+            return Err(Problem::field(format!(
+                "quarantine_ms must be at most {QUARANTINE_MAX_MS}, which is 10 minutes"
+            )));
+        }
         let keys = SetKeyRules {
             plain: plain.map(checked_patterns).transpose()?,
             ends_logins: end_logins == Some(true),
             plain_quota_bytes,
             new_key_at_login,
+            quarantine_ms,
         };
         Ok(Self {
             set: SetFields {
@@ -235,6 +257,23 @@ impl WriteRequest for ChangeFields {
         let service = call.service();
         service.catch_up().await?;
         let (application, keys) = (known_application(call)?, &self.set.keys);
+        if keys.quarantine_ms.is_some() {
+            service
+                .need_level(QUARANTINE_LEVEL, "quarantine_ms")
+                .await?;
+        }
+        // An earlier release would find no user at these paths.
+        if self
+            .set
+            .user
+            .iter()
+            .flatten()
+            .any(|path| path.contains(" if "))
+        {
+            service
+                .need_level(QUARANTINE_LEVEL, "a path with a condition")
+                .await?;
+        }
         if let Some(plain) = keys.plain.clone() {
             self.moves = service.count_moves(&application, plain).await?;
         }
@@ -356,7 +395,10 @@ async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
         path: it.path,
     });
     let store = state.store_of(application).cloned().unwrap_or_default();
-    let (fields, counts) = (store.fields.clone(), state.stored_in(application));
+    let (fields, evidence) = (
+        store.fields.clone(),
+        LogoutEvidence::new(&state, application),
+    );
     let shapes = surveyed.shapes.into_iter().map(|it| ShapeOfKeys {
         pattern: it.pattern,
         keys: it.keys,
@@ -377,9 +419,11 @@ async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
             patterns: surveyed.plain_patterns,
             exceptions: surveyed.plain_exceptions,
         },
-        proposes_new_key_at_login: store.new_key_at_login.is_none()
-            && counts.of_unknown_writers > 0
-            && counts.with_new_key == counts.of_unknown_writers,
+        proposes_new_key_at_login: evidence.suggests_new_key_at_login(),
+        quarantine_ms: store.quarantine_ms,
+        proposed_quarantine_ms: evidence
+            .needs_quarantine()
+            .then_some(SUGGESTED_QUARANTINE_MS),
         moves: None,
     };
     let names = surveyed.fields.into_iter().map(|field| FieldName {

@@ -6,9 +6,10 @@ use super::fields::{check_paths, must_know_application};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
+use crate::routes::sessions::input::lifetime;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
-use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
+use curfew_model::codec::{QUARANTINE_LEVEL, WATCHED_LOGOUTS_LEVEL};
 use curfew_model::command::{Command, Refusal};
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_service::consistency::ReadConsistency;
@@ -47,6 +48,8 @@ pub struct ProviderShape {
     pub events_url: Option<String>,
     /// The number of sessions that are linked to the provider through their ID token.
     pub linked_sessions: u64,
+    /// The maximum lifetime of a linked session, or `null` if only the policy limits it.
+    pub max_session_lifetime_seconds: Option<u64>,
     /// Errors are recorded for tokens signed by the provider, for failures to fetch its keys, and
     /// for the very first token.
     #[serde(flatten)]
@@ -75,6 +78,7 @@ impl ProviderShape {
             signals_audience,
             metadata_url: provider.urls.metadata,
             keys_url: provider.urls.keys,
+            max_session_lifetime_seconds: provider.max_session_lifetime_ms.map(|ms| ms / 1_000),
             linked_sessions: state.linked_sessions(&added.provider),
             attempts: (&added.attempts).into(),
             created_at: added.created_at.to_string(),
@@ -146,6 +150,11 @@ pub struct ProviderRequest {
     /// Defaults to the cluster's issuer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_url: Option<String>,
+    /// Linked sessions expire at most this long after they start. Use this if the provider's session
+    /// can expire without a logout. Existing sessions get the limit at their next renewal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub max_session_lifetime_seconds: Option<u64>,
 }
 
 /// `POST /admin/v1/providers`
@@ -183,6 +192,11 @@ impl WriteRequest for ProviderCreation {
                     format!("application (defaults to the client ID): {}", it.detail()),
                 )
             })?;
+        }
+        let field = "max_session_lifetime_seconds";
+        let max_session_lifetime_ms = lifetime(field, request.max_session_lifetime_seconds, None)?;
+        if max_session_lifetime_ms.is_some() {
+            call.service().need_level(QUARANTINE_LEVEL, field).await?;
         }
         let urls = urls(call, request).await?;
         let source = KeySource {
@@ -225,6 +239,7 @@ impl WriteRequest for ProviderCreation {
             signals,
             created_by: call.caller.name().to_owned(),
             urls,
+            max_session_lifetime_ms,
         };
         call.service().check_caller()?;
         Ok(call

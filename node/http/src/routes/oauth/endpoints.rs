@@ -73,6 +73,7 @@ pub(crate) async fn metadata(call: Call) -> HandlerResult {
 pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
     let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
     let token = token(&mut call).await?;
+    super::direct_use::record(&call);
     let (accepted, presented) = match call
         .service()
         .check_login(Access::OAuth, level, &token)

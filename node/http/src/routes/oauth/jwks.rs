@@ -34,6 +34,10 @@ pub(crate) async fn jwks(call: Call) -> HandlerResult {
     let fresh = call.shared.cluster.freshness().fresh;
     let keys = jwt::keys(&call.shared)?;
     let document = document(&keys, call.query.get("alg"))?;
+    // Curfew's own verifiers request all algorithms, and fail over between nodes.
+    if call.query.get("alg") != Some("all") {
+        super::direct_use::record(&call);
+    }
     let media_type = if asks_for(call.headers(), JWK_SET) {
         JWK_SET
     } else {

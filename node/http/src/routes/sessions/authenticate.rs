@@ -1,10 +1,11 @@
-//! Validates a session token or JWT and, if its session is active, returns the session with a JWT.
+//! Validates a session token, JWT, or refresh token and, if its session is active, returns the
+//! session with a JWT.
 //!
 //! Simple requests are served from a response cache when possible. All others are passed to the
 //! session service.
 
 use super::input::{self, AcrName};
-use super::shape::authenticated;
+use super::shape::{SessionAnswer, authenticated};
 use crate::request::call::{Call, HandlerResult, read_about};
 use crate::request::freshness::Consistency;
 use crate::request::kept_responses::{NewResponse, ResponseTerms};
@@ -12,7 +13,7 @@ use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
 use bytes::Bytes;
-use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX};
+use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus};
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{SessionCredential, StepUp, TOKEN_AS_JWT};
@@ -64,6 +65,27 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     Ok(response)
 }
 
+/// The refresh token to exchange.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RefreshRequest {
+    /// The most recent refresh token that the client has received.
+    refresh_token: String,
+}
+
+/// `POST /v1/sessions/refresh`
+pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
+    let RefreshRequest { refresh_token } = call.request().await?;
+    let refreshed = call.service().refresh(&refresh_token).await?;
+    let answer = SessionAnswer {
+        refresh_token: refreshed.successor.map(|token| token.reveal()),
+        ..SessionAnswer::new(&refreshed.session, &SessionStatus::Active)?
+    };
+    let mut response = ok(answer.with_jwt(&refreshed.minted).body()?.into());
+    read_about(&mut response, &refreshed.session.id.0);
+    Ok(response)
+}
+
 /// Returns the cached response for a credential if it is still valid, this node is fresh, and the
 /// caller can access the session. `name` is the credential's [name](SessionCredential::name).
 fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
@@ -95,7 +117,7 @@ fn ok(body: Bytes) -> HttpResponse {
 pub struct AuthenticateRequest {
     pub session_token: Option<String>,
     /// An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting
-    /// allows.
+    /// allows. The JWT of a session with rotation is validated, but never exchanged.
     pub session_jwt: Option<String>,
     /// The default is `local`.
     pub consistency: Option<Consistency>,

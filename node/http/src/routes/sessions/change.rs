@@ -10,7 +10,7 @@ use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_crypto::tokens::SessionToken;
+use curfew_crypto::tokens::hash_of_secret;
 use curfew_model::domain::{SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::find::{self, FoundSession};
@@ -61,13 +61,12 @@ impl WriteRequest for ChangeSession {
             }
         };
         let FoundSession { session, status } = written.session()?;
-        let token = written
+        let secret = written
             .shown()
-            .map(SessionToken::from_bytes)
-            .filter(|token| token.hash() == session.token);
+            .filter(|secret| hash_of_secret(secret, session.rotation.is_some()) == session.token);
         let mut answer = SessionAnswer::new(session, status)?;
-        if let Some(token) = &token {
-            answer = answer.with_token(token.reveal());
+        if let Some(secret) = secret {
+            answer = answer.with_secret(secret);
         }
         if let Some(receipt) = receipt {
             answer = answer.with_receipt(receipt);

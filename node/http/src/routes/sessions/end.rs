@@ -8,7 +8,7 @@ use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{Unwritten, WriteRequest};
-use curfew_crypto::tokens::{claimed_session, hash_of_presented};
+use curfew_crypto::tokens::{RefreshToken, claimed_session, hash_of_presented};
 use curfew_model::command::UserSelector;
 use curfew_model::domain::{SESSION_TOKEN_PREFIX, check_reason};
 use curfew_service::consistency::ReadConsistency;
@@ -313,8 +313,13 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         (None, None, Some(jwt), None, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
             Err(Problem::field(TOKEN_AS_JWT))
         }
-        (None, Some(token), None, None, None, None) => not_empty("session_token", token)
-            .map(|token| RevokeTarget::Token(hash_of_presented(&token))),
+        (None, Some(token), None, None, None, None) => {
+            not_empty("session_token", token).map(|token| {
+                RevokeTarget::Token(
+                    RefreshToken::session_hash(&token).unwrap_or_else(|| hash_of_presented(&token)),
+                )
+            })
+        }
         (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
         (None, None, None, Some(user_id), application, before) => {
             let user = user_selector(user_id, except_session_id.as_deref())?;

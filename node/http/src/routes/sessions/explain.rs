@@ -9,7 +9,7 @@ use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_crypto::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
+use curfew_crypto::tokens::{JwtError, RefreshToken, VerifiedJwt, VerifyError, claimed_session};
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
     Cause, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId, SessionStatus,
@@ -119,7 +119,9 @@ impl Explain {
             }
             (None, Some(token), None) => match SessionCredential::token(&token) {
                 Ok(SessionCredential::Token(token)) => ExplainSubject::Token(token),
-                _ => return Err(Problem::field(MALFORMED_TOKEN)),
+                _ => RefreshToken::session_hash(&token)
+                    .map(ExplainSubject::Token)
+                    .ok_or_else(|| Problem::field(MALFORMED_TOKEN))?,
             },
             (None, None, Some(jwt)) => {
                 let id = claimed_session(&jwt)
@@ -274,14 +276,17 @@ pub struct Explained<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
     /// The number of late saves that the cluster dropped because they arrived after the session
-    /// ended.
+    /// ended. For an active session, this describes an earlier session under the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped_writes: Option<u32>,
     /// When the most recent late save arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_dropped_at: Option<AsText<Timestamp>>,
-    /// `true` if the session was created under the key of a revoked login by the same user. Omitted
-    /// otherwise.
+    /// Why the most recent late save was dropped: `stale_read`, `old_key`, `not_read`, or `quarantine`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_dropped_reason: Option<Cow<'static, str>>,
+    /// `true` if the session was created under the key of a revoked login by the same user, or from
+    /// a remember-me cookie after a revocation. Omitted otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub returned: Option<bool>,
     pub clock: ClockShape,
@@ -302,10 +307,19 @@ impl<'a> Explained<'a> {
             wall_offset_ms: shared.cluster.clock_offset_ms(),
             stepped: shared.cluster.clock_disbelief().is_some(),
         };
-        let key = found
-            .session
-            .own_key
-            .filter(|key| key.notes.dropped_writes > 0);
+        // A save that is dropped while the key has a newer session is recorded in an older tombstone.
+        let Session {
+            own_key,
+            token,
+            client_id,
+            ..
+        } = &*found.session;
+        let key = own_key.and_then(|key| match key.notes.dropped_writes {
+            0 if found.status == SessionStatus::Active => {
+                shared.cluster.view().read().last_drop(token, client_id)
+            }
+            count => (count > 0).then_some(key),
+        });
         Self {
             dropped_writes: key.map(|key| key.notes.dropped_writes),
             returned: found
@@ -313,6 +327,7 @@ impl<'a> Explained<'a> {
                 .own_key
                 .and_then(|key| key.notes.has_returned.then_some(true)),
             last_dropped_at: key.and_then(|key| key.refused_at).map(AsText),
+            last_dropped_reason: key.and_then(|key| Some(key.notes.drop_reason?.name().into())),
             session_id: AsText(found.session.id),
             user_id: found.session.user_id.as_deref().map(Cow::from),
             status: status_name(&found.status).into(),

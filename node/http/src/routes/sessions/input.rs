@@ -2,6 +2,7 @@
 
 use super::actor::ActorRequest;
 use super::data_text;
+use curfew_crypto::tokens::RefreshToken;
 use curfew_model::domain::{
     Acr, Factor, METHOD_MAX_CHARS, Policy, Timestamp, TokenHash, check_user_id, is_method,
 };
@@ -58,7 +59,16 @@ pub(crate) fn check_start(
             "id_token is for a login; send it with user_id",
         ));
     }
+    let rotation = request.rotation == Some(true);
+    if rotation
+        && (request.user_id.is_none() || request.session_token.is_some() || request.actor.is_some())
+    {
+        return Err(Problem::field(
+            "rotation applies only to a login; send it with user_id and without session_token or actor",
+        ));
+    }
     let new = NewSession {
+        rotation,
         id_token: request.id_token,
         user_id: request.user_id.map(user_id).transpose()?,
         own_token: request
@@ -71,7 +81,10 @@ pub(crate) fn check_start(
             .transpose()?,
         earlier: request
             .replaces_token
-            .map(|text| token_of("replaces_token", "the earlier session", &text))
+            .map(|text| match RefreshToken::session_hash(&text) {
+                Some(hash) => Ok(hash),
+                None => token_of("replaces_token", "the earlier session", &text),
+            })
             .transpose()?,
         data: request
             .data
@@ -121,8 +134,8 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// the same write, and the new session inherits its data unless you send `data`. If the
     /// anonymous session has already ended, the new session starts without its data.
     pub visitor_token: Option<String>,
-    /// The session token from the browser's previous login. That session is revoked in the same
-    /// write and does not count toward the session limit. If the node rejects the request, that
+    /// The session token or refresh token from the browser's previous login. That session is revoked
+    /// in the same write and does not count toward the session limit. If the node rejects the request, that
     /// session remains active. An unknown or ended session is not an error.
     ///
     /// This field requires the additional scope `sessions:revoke`, and the call is recorded in the
@@ -139,6 +152,11 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// has already arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id_token: Option<String>,
+    /// If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes
+    /// the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined
+    /// with `session_token` or `actor`. While any member runs an earlier release, the node returns 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<bool>,
     /// The session's lifetime. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub ttl_seconds: Option<u64>,

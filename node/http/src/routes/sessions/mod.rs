@@ -21,7 +21,7 @@ pub(crate) mod shape;
 mod start;
 pub(crate) mod store_report;
 
-pub(crate) use authenticate::{AuthenticateRequest, authenticate};
+pub(crate) use authenticate::{AuthenticateRequest, RefreshRequest, authenticate, refresh};
 pub(crate) use change::{ChangeRequest, ChangeSession};
 pub(crate) use data::{ShowData, StoreData};
 pub(crate) use devices::{DeviceList, EndDevices, EndDevicesRequest, ListDevices};

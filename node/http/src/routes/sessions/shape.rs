@@ -6,7 +6,7 @@ use super::receipt::ChangeReceipt;
 use actix_web::http::header::ContentType;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use curfew_crypto::tokens::Minted;
+use curfew_crypto::tokens::{Minted, RefreshToken, SessionToken};
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{
     Cause, Ending, Factor, LogIndex, Session, SessionId, SessionStatus, Timestamp,
@@ -33,6 +33,10 @@ pub struct SessionAnswer<'a> {
     /// Included only when the session is created or when a new factor replaces the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
+    /// Takes the place of `session_token` in a session with rotation. A refresh includes it only if
+    /// there is a successor; otherwise, keep the current token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refresh_token: Option<String>,
     /// Omitted for an anonymous session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
@@ -55,6 +59,7 @@ impl<'a> SessionAnswer<'a> {
         Ok(Self {
             session: SessionShape::new(session, status)?,
             session_token: None,
+            refresh_token: None,
             session_jwt: None,
             jwt_expires_at: None,
             data: None,
@@ -63,12 +68,16 @@ impl<'a> SessionAnswer<'a> {
         })
     }
 
-    /// Adds a new session token. Only a retry of the same request shows it again.
-    pub(crate) fn with_token(self, token: String) -> Self {
-        Self {
-            session_token: Some(token),
-            ..self
+    /// Adds the session token or first refresh token for a newly generated secret. Only a retry of the
+    /// same request shows it again.
+    pub(crate) fn with_secret(mut self, secret: [u8; 32]) -> Self {
+        if self.session.rotation {
+            self.refresh_token =
+                Some(RefreshToken::first(secret, self.session.started_at.0).reveal());
+        } else {
+            self.session_token = Some(SessionToken::from_bytes(secret).reveal());
         }
+        self
     }
 
     /// Adds the session's data.
@@ -184,6 +193,9 @@ pub struct SessionShape<'a> {
     /// The staff member who is impersonating the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<ActorShape<'a>>,
+    /// Whether the session uses refresh token rotation.
+    #[serde(default)]
+    pub rotation: bool,
     /// The version that is returned in `ETag`, for use with `If-Match`.
     pub version: u64,
     /// Included only after the session has ended.
@@ -213,6 +225,7 @@ impl<'a> SessionShape<'a> {
             claims: Cow::Borrowed(raw_json(&session.claims)?),
             audience: Cow::Borrowed(&session.audience),
             actor: session.actor.as_ref().map(ActorShape::new),
+            rotation: session.rotation.is_some(),
             version: session.version,
             ended_at: ended_at(status).map(AsText),
             revoked: revoked(status),
@@ -300,7 +313,6 @@ fn raw_json(text: &str) -> Result<&RawValue, Problem> {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_crypto::tokens::SessionToken;
     use curfew_model::domain::{Evicted, Expired, Revoked, SessionDeadline};
     use serde_json::{Value, json};
 
@@ -313,7 +325,7 @@ mod tests {
     fn active_session_has_the_documented_shape() {
         let expected = json!({"session": {"session_id": "ses_AQEBAQEBAQEBAQEBAQEBAQ", "user_id": "user-123", "status": "active",
             "started_at": "1970-01-01T00:00:01.000Z", "last_seen_at": "1970-01-01T00:00:02.000Z", "expires_at": "1970-01-01T01:00:01.000Z",
-            "idle_expires_at": "1970-01-01T00:10:02.000Z", "attributes": {"ip_address": "203.0.113.9"},
+            "idle_expires_at": "1970-01-01T00:10:02.000Z", "rotation": false, "attributes": {"ip_address": "203.0.113.9"},
             "factors": [{"method": "pwd", "at": "1970-01-01T00:00:00.500Z"}], "claims": {"role": "admin"}, "audience": ["billing"], "version": 1}});
         assert_eq!(shown(&session(), &SessionStatus::Active), expected);
         let without_idle = Session {
@@ -364,7 +376,7 @@ mod tests {
         expected = serde_json::to_value(answer().with_jwt(&minted)).expect("JSON");
         expected["session_token"] = json!(token.reveal());
         assert_eq!(
-            said(answer().with_token(token.reveal()).with_jwt(&minted)),
+            said(answer().with_secret([7; 32]).with_jwt(&minted)),
             expected
         );
     }

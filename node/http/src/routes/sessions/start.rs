@@ -14,7 +14,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{ContentType, ETAG, LOCATION};
 use bytes::Bytes;
 use curfew_crypto::tokens::SessionToken;
-use curfew_model::domain::{SessionStatus, Timestamp};
+use curfew_model::domain::{Session, SessionStatus, Timestamp};
 use curfew_service::credential::SessionCredential;
 use curfew_service::error::Problem;
 use curfew_service::find::FoundSession;
@@ -41,10 +41,6 @@ impl WriteRequest for StartSession {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let token = match self.0.own_token() {
-            Some(own) => own.to_owned(),
-            None => SessionToken::from_bytes(written.must_have_shown()?).reveal(),
-        };
         let FoundSession { session, status } = written.session()?;
         let terms = ResponseTerms::current(&call.shared.cluster.view().read());
         let minted = call.service().first_jwt(&written)?;
@@ -52,6 +48,14 @@ impl WriteRequest for StartSession {
         if let Some(minted) = &minted {
             answer = answer.with_jwt(minted);
         }
+        if session.rotation.is_some() {
+            let answer = answer.with_secret(written.must_have_shown()?);
+            return Ok(created(session, answer.body()?));
+        }
+        let token = match self.0.own_token() {
+            Some(own) => own.to_owned(),
+            None => SessionToken::from_bytes(written.must_have_shown()?).reveal(),
+        };
         let without_token = Bytes::from(answer.body()?);
         let body = with_session_token(&without_token, &token);
         if minted.is_some() && matches!(status, SessionStatus::Active) {
@@ -68,11 +72,15 @@ impl WriteRequest for StartSession {
             let state = call.shared.cluster.view().read();
             call.shared.kept_responses.keep_new(&state, terms, &said);
         }
-        let mut head = HttpResponse::Created();
-        head.insert_header((LOCATION, format!("/v1/sessions/{}", session.id)))
-            .insert_header((ETAG, etag::of_version(session.version)));
-        let mut response = head.content_type(ContentType::json()).body(body);
-        about(&mut response, &session.id.0);
-        Ok(response)
+        Ok(created(session, body))
     }
+}
+
+fn created(session: &Session, body: Vec<u8>) -> HttpResponse {
+    let mut head = HttpResponse::Created();
+    head.insert_header((LOCATION, format!("/v1/sessions/{}", session.id)))
+        .insert_header((ETAG, etag::of_version(session.version)));
+    let mut response = head.content_type(ContentType::json()).body(body);
+    about(&mut response, &session.id.0);
+    response
 }

@@ -1,6 +1,8 @@
 //! Reports on an application's stored sessions and suggests fixes for any problems.
 
+use crate::findings::application::{LogoutEvidence, fields_command};
 use crate::findings::check::{Check, Finding};
+use crate::findings::words::shell_word;
 use curfew_model::domain::StoredLifetime;
 use curfew_state::{State, StoredCounts};
 use schemars::JsonSchema;
@@ -42,6 +44,9 @@ pub struct StoreReport {
     pub summary: String,
     /// Any problems, with their fixes.
     pub warnings: Vec<String>,
+    /// Whether a user has been identified recently, even if nobody is logged in now.
+    #[serde(skip)]
+    pub has_visible_users: bool,
 }
 
 impl StoreReport {
@@ -82,48 +87,48 @@ impl StoreReport {
                 with_commas(counts.with_user)
             ),
             warnings: Vec::new(),
+            has_visible_users: state.has_visible_users(application),
         };
         report.warnings = report.warnings(counts);
-        let further = report
-            .returned_warning()
-            .into_iter()
-            .chain(report.lifetime_warning());
-        report.warnings.extend(further.collect::<Vec<_>>());
+        let returned = LogoutEvidence::new(state, application).fix_for_returned().map(|fix| {
+format!("{} started under the key of a revoked login of the same user, or from a remember-me cookie. {fix}", sessions(counts.returned))
+});
+        report.warnings.extend(returned);
+        report.warnings.extend(report.lifetime_warning());
         report
     }
 
-    /// What `curfew doctor` says. `unmatched` are the paths of the application that find nothing.
-    pub(crate) fn findings(&self, unmatched: &[String]) -> Vec<Finding> {
-        let (name, returned, ending) = (
-            &self.application,
-            self.returned_warning(),
-            self.lifetime_warning(),
-        );
-        let is_general = |it: &&String| {
-            ![&returned, &ending]
-                .iter()
-                .any(|own| own.as_ref() == Some(it))
-        };
-        let general: Vec<_> = self.warnings.iter().filter(is_general).collect();
-        let (check, effect) = match (self.sees_no_user(), general.is_empty()) {
-            _ if self.sessions == 0 => return Vec::new(),
-            (true, _) => (
+    /// The findings about the application's users and values. `unmatched` lists the configured paths
+    /// that match nothing, and `suggested` lists the paths that appear to identify the user.
+    pub(crate) fn findings(
+        &self,
+        counts: StoredCounts,
+        unmatched: &[String],
+        suggested: &[String],
+    ) -> Vec<Finding> {
+        let (name, ending) = (&self.application, self.lifetime_warning());
+        let mut steps = self.warnings(counts);
+        let is_blind = !self.reading_again && !self.has_visible_users;
+        let (check, effect) = if is_blind {
+            steps = [
+                vec![self.fix_for_users(suggested)],
+                self.setting_warnings(counts),
+            ]
+            .concat();
+            (
                 Check::UsersNotSeen,
-                "Revoking a user's sessions won't affect any of these sessions.",
-            ),
-            (false, false) => (
+                "Curfew cannot identify any users, so revoking a user's sessions has no effect, and a request in flight may undo a logout.",
+            )
+        } else if steps.is_empty() {
+            (Check::UsersSeen, "")
+        } else {
+            (
                 Check::StoredSessionsDoubtful,
                 "Some sessions may end early or survive a logout.",
-            ),
-            (false, true) => (Check::UsersSeen, ""),
+            )
         };
-        let steps = general.iter().map(|it| format!("{it}."));
+        let steps = steps.iter().map(|step| format!("{step}."));
         let first = steps.fold(check.found(&self.summary, effect), Finding::step);
-        let returned = returned.map(|remedy| {
-            let title = format!("{name}: a login has reappeared under its revoked key");
-            let effect = "A revoked cookie works again. Either the user logged in again, or a late save restored the login.";
-            Check::LoginReturned.found(title, effect).step(format!("{remedy}."))
-        });
         let ending = ending.map(|remedy| {
             let title = format!("{name}: values without a TTL will expire");
             let effect = "`TTL` returns -1, but Curfew treats these values as sessions. The policy will expire them, and values without a user can be evicted.";
@@ -134,13 +139,18 @@ impl StoreReport {
                 "{name}: no sampled session contains `{}`",
                 unmatched.join("`, `")
             );
+if is_blind {
+// Both findings describe one problem, so they share a fix, which is printed once.
+let finding = Check::FieldUnmatched.found(title, effect);
+return first.remedy.iter().fold(finding, Finding::step);
+}
             let effect =
                 "If the path is wrong, revocations will miss the logins that it was meant to identify.";
             Check::FieldUnmatched.found(title, effect).step(format!(
                 "Compare the path with the output of `curfew applications fields {name}`."
             ))
         });
-        [Some(first), returned, ending, unmatched]
+        [Some(first), unmatched, ending]
             .into_iter()
             .flatten()
             .collect()
@@ -157,12 +167,24 @@ impl StoreReport {
         })
     }
 
-    fn returned_warning(&self) -> Option<String> {
-        (self.returned > 0).then(|| format!(
-            "{} started under the key of a revoked login of the same user; see `curfew audit list` for details. Change the application so that each login gets a new session ID. Only then run `curfew applications fields {} --new-key-at-login`, because that option locks out any browser that keeps its ID. Then revoke these users' sessions again",
-            sessions(self.returned),
-            self.application
-        ))
+    fn fix_for_users(&self, suggested: &[String]) -> String {
+        let name = &self.application;
+        let flags: Vec<_> = suggested
+            .iter()
+            .map(|path| format!("--user {}", shell_word(path)))
+            .collect();
+        if !flags.is_empty() {
+            let command = fields_command(name, &flags.join(" "));
+            format!("Check that only a login sets this field, and run `{command}`")
+        } else if self.unreadable > 0 && self.unreadable == self.sessions {
+            format!(
+                "The values are encrypted or in an unknown format, so `curfew applications fields {name}` has no fields to show. Turn off the application's session encryption, or switch it to a supported serializer"
+            )
+        } else {
+            format!(
+                "Run this command again while a user is logged in. If it still suggests no field, run `curfew applications fields {name}` to list the fields, and choose one with `--user`"
+            )
+        }
     }
 
     fn lifetime_warning(&self) -> Option<String> {
@@ -178,8 +200,8 @@ impl StoreReport {
         self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
     }
 
-    pub(crate) fn sees_no_user(&self) -> bool {
-        !self.reading_again && self.with_user == 0 && self.sessions > 0
+    fn sees_no_user(&self) -> bool {
+        !self.reading_again && !self.has_visible_users && self.sessions > 0
     }
 
     fn warnings(&self, counts: StoredCounts) -> Vec<String> {
@@ -199,6 +221,12 @@ impl StoreReport {
                 self.application
             ));
         }
+        warnings.extend(self.setting_warnings(counts));
+        warnings
+    }
+
+    fn setting_warnings(&self, counts: StoredCounts) -> Vec<String> {
+        let mut warnings = Vec::new();
         if self.databases.len() > 1 {
             warnings.push(format!(
                 "the application writes to databases {:?}, which share one keyspace in Curfew. If one of them is a cache, move it to a separate Redis server",
@@ -247,32 +275,26 @@ mod tests {
 
     #[test]
     fn stored_sessions_get_their_warnings_as_remedy() {
-        let found = |sessions, with_user, warnings: &[&str]| {
+        let found = |sessions, with_user, cut_logins, suggested: &[String]| {
             let report = StoreReport {
-                application: "shop".to_owned(),
                 sessions,
                 with_user,
-                unreadable: 0,
-                cut: 0,
-                without_lifetime: 0,
-                returned: 0,
-                plain_values: 0,
-                databases: vec![0],
-                reading_again: false,
-                summary: String::new(),
-                warnings: warnings.iter().map(|it| (*it).to_owned()).collect(),
+                has_visible_users: with_user > 0,
+                ..StoreReport::new(&State::default(), "shop")
             };
-            report
-                .findings(&[])
-                .pop()
-                .map(|it| format!("{} {}", it.name, it.remedy.concat()))
+            let counts = StoredCounts {
+                cut_logins,
+                ..StoredCounts::default()
+            };
+            let [finding] = &report.findings(counts, &[], suggested)[..] else {
+                panic!("expected one finding")
+            };
+            format!("{} {}", finding.name, finding.remedy.concat())
         };
-        assert_eq!(found(0, 0, &[]), None);
-        assert_eq!(found(2, 1, &[]).unwrap(), "users_seen ");
-        assert_eq!(found(2, 0, &["set it"]).unwrap(), "users_not_seen set it.");
-        assert_eq!(
-            found(2, 1, &["cut"]).unwrap(),
-            "stored_sessions_doubtful cut."
-        );
+        assert!(found(0, 0, 0, &[]).starts_with("users_not_seen Run this command again"));
+        assert_eq!(found(2, 1, 0, &[]), "users_seen ");
+        let suggestion = found(2, 0, 0, &["name if ok".to_owned()]);
+        assert!(suggestion.ends_with("`curfew applications fields shop --user 'name if ok'`."));
+        assert!(found(2, 1, 1, &[]).starts_with("stored_sessions_doubtful the policy has capped"));
     }
 }

@@ -98,10 +98,10 @@ scripts! {
         => |it| windows::count(it, window(Some(1), 0, Seconds));
     // rate-limit-redis 4
     "81dbecea94d2d10514719b20ed51faf711529d9d" "428629da7fbee2d912ee6c35b9fac77c21da13b0"
-        => |it| windows::count_or_restart(it, window(None, 1, Milliseconds));
+        => |it| windows::count_or_restart(it, restarting_window(1));
     // rate-limit-redis 6
     "895b92e1712734e1b464999be23953485475357b" "a974551c4f74ccf648558ffad23f1351a7245945"
-        => |it| windows::count_with_time(it, window(None, 0, Milliseconds));
+        => |it| windows::count_with_time(it, restarting_window(0));
     // Both of these
     "6aeb97ed6086dcdeafdc6fda3999a0d0e38ec96a" "dd7ee88758cc431cb9c58497ca3b531bfa5ac01e"
         => |it| windows::read(it);
@@ -114,6 +114,14 @@ fn window(amount: Option<usize>, length: usize, unit: TimeUnit) -> WindowArgumen
     WindowArguments {
         amount,
         length: (length, unit),
+        restarts: false,
+    }
+}
+
+fn restarting_window(length: usize) -> WindowArguments {
+    WindowArguments {
+        restarts: true,
+        ..window(None, length, Milliseconds)
     }
 }
 

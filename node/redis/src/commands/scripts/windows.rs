@@ -7,6 +7,7 @@ use crate::commands::counters;
 use crate::commands::lifetime::TimeUnit;
 use crate::error::CommandResult;
 use crate::reply::Reply;
+use curfew_model::command::AddToCounter;
 use curfew_service::stored::Lifetime;
 
 /// Where a script has its arguments.
@@ -16,12 +17,19 @@ pub(super) struct WindowArguments {
     pub(super) amount: Option<usize>,
     /// The place of the window's length, and its unit.
     pub(super) length: (usize, TimeUnit),
+    /// Whether the script discards a count that has no TTL, such as one left by a late `DECR`.
+    pub(super) restarts: bool,
 }
 
 async fn add(script: &ScriptCall<'_>, at: WindowArguments) -> CommandResult<(i64, u64)> {
     let amount = (at.amount).map_or(Ok(1), |at| integer(script.argument(at)?))?;
     let ms = script.lifetime_ms(at.length.0, at.length.1)?;
-    let count = counters::add(script.call.store, script.keys[0], amount, Some(ms));
+    let increment = AddToCounter {
+        amount,
+        first_ttl_ms: Some(ms),
+        restarts: at.restarts,
+    };
+    let count = counters::add(script.call.store, script.keys[0], increment);
     Ok((count.await?, ms))
 }
 
@@ -52,7 +60,12 @@ pub(super) async fn count_or_restart(script: ScriptCall<'_>, at: WindowArguments
         script.lifetime_ms(at.length.0, at.length.1)?,
     );
     let counted = script.call.store.atomically(async |store| {
-        let count = counters::add(store, key, 1, None).await?;
+        let increment = AddToCounter {
+            amount: 1,
+            first_ttl_ms: None,
+            restarts: at.restarts,
+        };
+        let count = counters::add(store, key, increment).await?;
         store.expire(key, Lifetime::Ms(ms)).await?;
         Ok(Reply::Array(vec![Reply::Integer(count), Reply::ms(ms)]))
     });

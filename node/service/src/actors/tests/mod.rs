@@ -276,6 +276,7 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         link: None,
         data: None,
         actor: None,
+        rotation: false,
     }
 }
 

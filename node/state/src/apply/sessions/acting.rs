@@ -58,14 +58,20 @@ impl State {
         }
     }
 
-    /// When a session must expire at the latest, whatever extends it.
-    pub(crate) fn latest_expiry(&self, session: &Session) -> Timestamp {
+    /// The time beyond which a session cannot be extended, because of its identity provider or
+    /// because it is an impersonation session.
+    #[must_use]
+    pub fn latest_expiry(&self, session: &Session) -> Timestamp {
+        let limit = self
+            .provider_deadline(session)
+            .unwrap_or(Timestamp(u64::MAX));
         let Some(actor) = &session.actor else {
-            return Timestamp(u64::MAX);
+            return limit;
         };
         let own = self.session_by_rev(actor.rev);
         let own = own.map_or(session.started_at, |own| own.expires_at);
         own.min(session.started_at.plus_ms(ACTING_MS_MAX))
+            .min(limit)
     }
 
     /// Ends the sessions in which a user acts whose own session has this start index.

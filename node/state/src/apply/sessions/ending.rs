@@ -115,6 +115,7 @@ impl State {
             self.activity.ended(session, &ending);
         }
         self.note_ending(session, &ending);
+        self.observe_end(session);
         let has_expired = matches!(ending.cause, Cause::Expired(_));
         if !has_expired {
             self.exclude_key(session);

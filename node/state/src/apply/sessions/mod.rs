@@ -2,6 +2,7 @@
 
 pub(crate) mod acting;
 pub(crate) mod ending;
+mod refresh;
 mod revoke;
 pub(crate) mod room;
 pub(crate) mod session;

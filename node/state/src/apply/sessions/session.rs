@@ -6,13 +6,15 @@ use crate::apply::Entry;
 use crate::apply::remember::CommandResult;
 use crate::bounds::TOMBSTONES_DROPPED_PER_START;
 use crate::index::live::UserHash;
+use crate::queries::late_saves::REPLACED;
 use crate::rows::StoredOutcome;
 use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MAX};
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
 use curfew_model::domain::{
     CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Revocation,
-    RevocationScope, Revoked, Session, SessionScope, StateLimit, StoredSessionKey, Timestamp,
+    RevocationScope, Revoked, Rotation, Session, SessionScope, StateLimit, StoredSessionKey,
+    Timestamp,
 };
 use std::sync::Arc;
 
@@ -52,6 +54,8 @@ impl State {
         }
         if let Some(link) = link {
             self.link_session(entry, session.rev, link);
+            // The provider may have capped the session's lifetime.
+            return Ok(self.session_by_rev(session.rev).unwrap_or(session));
         }
         Ok(session)
     }
@@ -171,6 +175,7 @@ impl State {
             own_key,
             changed_at: 0,
             actor: None,
+            rotation: start.rotation.then(Rotation::default),
         }
     }
 
@@ -310,10 +315,6 @@ impl State {
     }
 }
 
-/// The reason in the record of a session whose application has put another user, or none, into its
-/// place.
-const REPLACED: &str = "the application has ended the login";
-
 /// The reason in the record of an earlier login. The packages know it: they keep such a cookie, because
 /// the browser may have the new one already.
 const NEW_LOGIN: &str = "new login in the same browser";
@@ -430,8 +431,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
     }
 
-    /// An extension brings an old session under the current policy. The policy's cap can then make
-    /// it expire earlier, but not before its JWTs expire.
+    /// An extension brings an old session under the current limits of the policy and of its provider.
+    /// They can make it expire earlier, but not before its JWTs expire.
     fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
         let longest_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
         let last = entry.at.plus_ms(if old.user_id.is_some() {
@@ -439,10 +440,14 @@ impl State {
         } else {
             self.policy().visitor_ttl_ms
         });
+        let mut limit = self.latest_expiry(old);
+        if old.actor.is_none() {
+            limit = limit.max(old.expires_at.min(entry.at.plus_ms(longest_ms)));
+        }
         old.expires_at
             .max(entry.at.plus_ms(extend.ttl_ms))
             .min(last)
-            .min(self.latest_expiry(old))
+            .min(limit)
     }
 
     fn put_changed(&mut self, old: &Session, new: Session) {
@@ -507,6 +512,10 @@ fn patched(old: &Session, patch: Patch) -> Session {
     new.version = old.version.saturating_add(1);
     new.attributes = patch.attributes.unwrap_or(new.attributes);
     new.claims = patch.claims.unwrap_or(new.claims);
-    new.token = patch.token.unwrap_or(new.token);
+    if let Some(token) = patch.token {
+        new.token = token;
+        // A new secret starts a new chain of refresh tokens.
+        new.rotation = old.rotation.and(Some(Rotation::default()));
+    }
     new
 }

@@ -1,14 +1,14 @@
 //! Configures the fields that identify the user in an application's values, and assigns stored
 //! sessions the users that the leader finds during the reindex.
 
-use super::own_key::own_key;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::remember::CommandResult;
 use crate::apply::sessions::ending::OPERATOR;
 use crate::apply::sessions::session::{of_change, of_session};
 use crate::bounds::APPLICATIONS_MAX;
-use crate::rows::{ApplicationStore, Floor, KeyMove, Reindex, StoredOutcome};
+use crate::queries::late_saves::own_key;
+use crate::rows::{ApplicationStore, Behavior, Floor, KeyMove, Reindex, StoredOutcome};
 use curfew_model::command::{
     Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession, SetFields,
 };
@@ -24,6 +24,16 @@ impl State {
         set: SetFields,
     ) -> Result<CommandResult, Refusal> {
         self.change_store(entry, &set.application, |store| {
+            if set
+                .user
+                .as_ref()
+                .is_some_and(|user| *user != store.fields.user)
+            {
+                store.behavior = Behavior {
+                    has_stored: store.behavior.has_stored,
+                    ..Behavior::default()
+                };
+            }
             let old = std::mem::take(&mut store.fields);
             store.fields = SessionFields {
                 user: set.user.unwrap_or(old.user),
@@ -33,7 +43,12 @@ impl State {
             store.fields_version = entry.index;
             let keys = set.keys;
             store.plain_quota_bytes = keys.plain_quota_bytes.or(store.plain_quota_bytes);
+            let protection = (store.new_key_at_login, store.quarantine_ms);
             store.new_key_at_login = keys.new_key_at_login.or(store.new_key_at_login);
+            store.quarantine_ms = keys.quarantine_ms.unwrap_or(store.quarantine_ms);
+            if protection != (store.new_key_at_login, store.quarantine_ms) {
+                (store.behavior.dropped, store.behavior.returned_after_ms) = (None, None);
+            }
             if let Some(plain) = keys.plain.filter(|it| *it != store.plain) {
                 let ends_logins = keys.ends_logins;
                 (store.plain, store.moving) = (plain, Some(KeyMove { ends_logins }));

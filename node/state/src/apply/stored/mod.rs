@@ -3,6 +3,7 @@
 mod fields;
 mod import;
 mod move_keys;
+mod observe;
 mod own_key;
 mod own_key_room;
 mod plain;

@@ -1,10 +1,10 @@
 //! Converts sessions to non-session keys and back after an application's patterns change.
 
-use super::own_key::own_key;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::sessions::ending::OPERATOR;
 use crate::plain::PlainValue;
+use crate::queries::late_saves::own_key;
 use curfew_model::command::{
     AskedLifetime, LISTED_MAX, MoveKeys, MoveStep, MovedValue, PutCondition, Refusal, StoreSession,
     WriteFacts,

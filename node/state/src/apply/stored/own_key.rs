@@ -8,10 +8,10 @@ use crate::apply::Entry;
 use crate::apply::remember::{CommandResult, Drawn};
 use crate::apply::sessions::room::{AddedData, ROOM_PLAN_LEVEL};
 use crate::bounds::DATA_WRITES_REMEMBERED;
-use crate::queries::keys_read::needs_note;
+use crate::queries::late_saves::own_key;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
-use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
+use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{
     AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, REMEMBERED_OUTCOMES_MAX,
     Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
@@ -24,6 +24,8 @@ use std::sync::Arc;
 
 /// How accurately [`StoredSessionKey::refused_at`] is kept, milliseconds.
 const REFUSED_ACCURACY_MS: u64 = 600_000;
+/// The revocation reason for a session that its application deleted.
+pub(super) const DELETED: &str = "logout";
 
 impl State {
     /// The outcome counts the version of the data; 0 if nothing was stored.
@@ -239,14 +241,16 @@ impl State {
             let starts = present.is_none_or(|present| present.user_id != put.user_id);
             return Ok(has_ended || starts && self.is_import_excluded(put));
         }
-        let Some(ended) = self.ended_before(present, put) else {
+        let Some((ended, reason)) = self.blocking_tombstone(present, put) else {
             return Ok(false);
         };
         if self.has_level(APPLICATIONS_LEVEL) {
             let mut key = own_key(&ended);
             key.refused_at = Some(entry.at);
             key.notes.dropped_writes = key.notes.dropped_writes.saturating_add(1);
+            key.notes.drop_reason = self.has_level(QUARANTINE_LEVEL).then_some(reason);
             self.put_own_key(&ended, key);
+            self.observe_drop(entry, &ended, reason);
         } else {
             self.keep_newest_tombstone(entry, put);
         }
@@ -295,7 +299,7 @@ impl State {
         if !self.has_level(ROOM_PLAN_LEVEL) {
             self.drop_visitors_for_data(entry, added)?;
         }
-        let revoked = self.revoked_login_of(&put);
+        let revoked = self.revoked_login_of(entry, &put);
         let has_new_key = self.shows_new_key(entry, &put);
         let carried = replaced.and_then(|session| self.data(session.rev));
         let audience = match self.application(&put.client_id) {
@@ -319,6 +323,7 @@ impl State {
             link: None,
             data: None,
             actor: None,
+            rotation: false,
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -332,6 +337,8 @@ impl State {
                 has_no_lifetime: self.lacks_lifetime(asked_ms),
                 has_returned: revoked.is_some(),
                 has_new_key,
+                value_digest: put.facts.value_digest,
+                is_remembered: put.facts.is_remembered,
                 ..KeyNotes::default()
             },
         };
@@ -349,6 +356,13 @@ impl State {
             data: put.data,
             origin: put.facts.origin,
         });
+        if is_new_login {
+            self.observe_start(
+                &session,
+                replaced.map(|session| &**session),
+                revoked.as_deref(),
+            );
+        }
         if let Some(revoked) = revoked {
             self.audit_return(entry, &revoked, &session);
         }
@@ -399,6 +413,7 @@ impl State {
         key.writer = put.writer;
         key.notes.database = put.facts.database;
         key.notes.is_unreadable = put.facts.is_unreadable;
+        key.notes.value_digest = put.facts.value_digest;
         (new.own_key, new.version) = (Some(key), version_after_data(present));
         if let Some(device) = put.facts.device.filter(|_| present.attributes == "{}") {
             (new.attributes, new.version) = (device, new.version.saturating_add(1));
@@ -470,18 +485,14 @@ impl State {
         let is_empty = self.active_under(entry, token).is_none();
         let ended: Vec<_> = self
             .sessions_by_token(token)
-            .filter(|session| session.ended.is_some() && needs_note(session, is_empty))
-            .filter(|session| reader.is_none_or(|it| self.share_users(it, &session.client_id)))
+            .filter(|session| session.ended.is_some())
+            .filter(|session| reader.is_none_or(|name| self.share_users(name, &session.client_id)))
+            .filter_map(|session| {
+                Some((self.key_after_read(&session, is_empty, entry.at)?, session))
+            })
             .collect();
-        for session in &ended {
-            let key = own_key(session);
-            self.put_own_key(
-                session,
-                StoredSessionKey {
-                    was_read: true,
-                    ..key
-                },
-            );
+        for (key, session) in &ended {
+            self.put_own_key(session, *key);
         }
         Outcome::Count(ended.len() as u64)
     }
@@ -508,8 +519,9 @@ impl State {
         };
         let revoked = Revoked {
             by: remove.by,
-            reason: Some("logout".to_owned()),
+            reason: Some(DELETED.to_owned()),
         };
+        self.observe_deletion(entry, &session);
         if session.user_id.is_some() {
             return self.revoke_one(entry, Some(session), revoked);
         }
@@ -606,17 +618,6 @@ impl State {
             version.saturating_add(1),
         )))
     }
-}
-
-/// What decides about late writes under the key of a session. Nothing is known of a session that was
-/// started without such a key.
-pub(crate) fn own_key(session: &Session) -> StoredSessionKey {
-    session.own_key.unwrap_or(StoredSessionKey {
-        writer: SessionWriter::Unknown(()),
-        was_read: false,
-        refused_at: None,
-        notes: KeyNotes::default(),
-    })
 }
 
 /// The version of a session after a change of its data. The first change of a visitor's data is

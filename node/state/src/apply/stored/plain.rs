@@ -4,7 +4,7 @@ use crate::State;
 use crate::apply::Entry;
 use crate::plain::PlainValue;
 use crate::rows::Floor;
-use curfew_model::command::{Excluded, PlainChange, PlainWrite, Refusal};
+use curfew_model::command::{Excluded, PlainChange, PlainWrite, Refusal, ValueFault};
 use curfew_model::domain::{StateLimit, Timestamp, plain_slot};
 
 /// How many expired values a write deletes. It adds fewer, so they cannot pile up.
@@ -25,7 +25,7 @@ impl State {
         let slot = plain_slot(application, &token);
         let old = self.plain_value(&slot, entry.at).cloned();
         let changed = (write.change).applied_to(old.as_ref().map(|it| &it.content), entry.at);
-        let (content, result) = changed.map_err(Refusal::NoCounter)?;
+        let (content, result) = changed.map_err(Refusal::BadValue)?;
         // A token that was used here must not come back from the old store.
         if write.change == PlainChange::Delete(()) && self.has_open_import(application) {
             self.exclude(Some(application), &Excluded::Key(token), entry.index);
@@ -40,6 +40,14 @@ impl State {
         };
         let before = old.as_ref().map_or(0, |it| it.bytes());
         let added = PlainValue::cost(&name, &content.value.0).saturating_sub(before);
+        // The proposing node checks the size of every other write, but cannot know this one's result.
+        let (bytes, max) = (
+            content.value.0.len() as u64,
+            self.policy().session_data_max_bytes,
+        );
+        if matches!(write.change, PlainChange::UpdateHash(_)) && added > 0 && bytes > max {
+            return Err(Refusal::BadValue(ValueFault::TooLarge((bytes, max))));
+        }
         self.make_room_in_quota(entry, application, added)?;
         self.put_plain(PlainValue {
             id: old.map_or(0, |it| it.id),

@@ -1,18 +1,22 @@
-//! Reports a login that reuses the key of the same user's revoked login. It may be a late save that
-//! no rule could distinguish from a real login.
+//! Reports a login that returns after a revocation, either from a remember-me cookie or under the
+//! revoked key. The latter may be a late save that no rule could distinguish from a real login.
 
+use super::own_key::DELETED;
 use crate::State;
 use crate::apply::Entry;
-use curfew_model::codec::PLAIN_KEYS_LEVEL;
+use crate::queries::late_saves::{REPLACED, own_key};
+use curfew_model::codec::{PLAIN_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
-use curfew_model::domain::{AuditRecord, Cause, LOGIN_RETURNED, Session, SessionWriter};
+use curfew_model::domain::{AuditRecord, Cause, Ending, LOGIN_RETURNED, Session, SessionWriter};
 use std::sync::Arc;
 
 /// A framework that changes its key at a login may store the visitor under the new key first. It stores
 /// the user within this time, milliseconds.
-const SAME_REQUEST_MAX_MS: u64 = 2_000;
+pub(super) const SAME_REQUEST_MAX_MS: u64 = 2_000;
 /// A value that lives for less than this is a lock, and no login, milliseconds.
 const LOGIN_LIFE_MIN_MS: u64 = 300_000;
+/// How many of a user's sessions are searched for a revocation.
+const USER_SESSIONS_MAX: usize = 100;
 
 impl State {
     /// Whether a value that Curfew cannot read may be a login. In an application that encrypts its sessions,
@@ -20,11 +24,18 @@ impl State {
     pub(super) fn may_be_encrypted_login(&self, application: &str, ttl_ms: Option<u64>) -> bool {
         ttl_ms.is_some_and(|ms| ms >= LOGIN_LIFE_MIN_MS)
             && self.has_level(PLAIN_KEYS_LEVEL)
-            && self.stored_in(application).with_user == 0
+            && !self.has_visible_users(application)
     }
 
     /// The revoked login that this write brings back, if it starts a session.
-    pub(super) fn revoked_login_of(&self, put: &StoreSession) -> Option<Arc<Session>> {
+    pub(super) fn revoked_login_of(
+        &self,
+        entry: Entry,
+        put: &StoreSession,
+    ) -> Option<Arc<Session>> {
+        if let Some(user) = put.user_id.as_deref().filter(|_| put.facts.is_remembered) {
+            return self.revoked_elsewhere(entry, user, &put.client_id);
+        }
         let is_revoked = |it: &Session| {
             (it.ended.as_ref()).is_some_and(|it| matches!(it.cause, Cause::Revoked(_)))
         };
@@ -39,22 +50,45 @@ impl State {
             .find(|it| it.user_id == put.user_id && is_revoked(it))
     }
 
-    /// Whether a write is a login under a key that the browser did not have before. Only an unknown
-    /// framework needs that noted.
+    /// Finds a login of this user that was revoked by something other than its own application's
+    /// logout, which would have cleared the remember-me cookie.
+    fn revoked_elsewhere(
+        &self,
+        entry: Entry,
+        user: &str,
+        application: &str,
+    ) -> Option<Arc<Session>> {
+        let is_revoked = |ending: Ending| matches!(ending.cause, Cause::Revoked(revoked) if !matches!(revoked.reason.as_deref(), Some(DELETED | REPLACED)));
+        self.sessions_of_user(user, false, entry.at, None, USER_SESSIONS_MAX)
+            .into_iter()
+            .filter(|session| session.client_id == application)
+            .rfind(|session| self.ending_of(entry, session).is_some_and(is_revoked))
+    }
+
+    /// Whether a write is a login under a key that the browser did not have before. This is recorded
+    /// only for frameworks that may reuse keys.
     pub(super) fn shows_new_key(&self, entry: Entry, put: &StoreSession) -> bool {
-        let is_older = |it: Arc<Session>| {
-            it.user_id.is_some() || entry.at.ms_since(it.started_at) > SAME_REQUEST_MAX_MS
+        let has_level = self.has_level(QUARANTINE_LEVEL);
+        let is_unknown = put.writer == SessionWriter::Unknown(());
+        let is_from_earlier_request = |session: Arc<Session>| {
+            session.user_id.is_some()
+                || entry.at.ms_since(session.started_at) > SAME_REQUEST_MAX_MS
+                || has_level && (session.version > 1 || !is_unknown)
         };
         put.user_id.is_some()
-            && put.writer == SessionWriter::Unknown(())
+            && (is_unknown || has_level && put.writer.may_reuse_keys())
             && put.condition != PutCondition::Import(())
             && self.has_level(PLAIN_KEYS_LEVEL)
             && !self
                 .sessions_under(&put.token, &put.client_id)
-                .any(is_older)
+                .any(is_from_earlier_request)
     }
 
     pub(super) fn audit_return(&mut self, entry: Entry, revoked: &Session, new: &Session) {
+        let how = match own_key(new).notes.is_remembered {
+            true => "from a remember-me cookie after",
+            false => "under the key of",
+        };
         self.append_audit(vec![AuditRecord {
             at: entry.at,
             key_name: new.client_id.clone(),
@@ -63,10 +97,7 @@ impl State {
             method: "REDIS".to_owned(),
             path: "SET".to_owned(),
             target: Some(format!("session_id {}", new.id)),
-            reason: Some(format!(
-                "a login under the key of the revoked {}",
-                revoked.id
-            )),
+            reason: Some(format!("a login {how} the revoked {}", revoked.id)),
             request_id: "-".to_owned(),
             status: 200,
             code: Some(LOGIN_RETURNED.to_owned()),

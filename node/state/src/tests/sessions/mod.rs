@@ -4,6 +4,7 @@ pub(crate) mod acting;
 mod activity;
 pub(crate) mod change;
 mod dropped;
+mod refresh;
 mod revoke;
 pub(crate) mod search;
 mod session_bytes;

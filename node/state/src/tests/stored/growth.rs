@@ -47,6 +47,7 @@ fn write_grows_the_state_unless_it_deletes_renews_or_shortens() {
     let increment = PlainChange::Add(AddToCounter {
         amount: 1,
         first_ttl_ms: None,
+        restarts: false,
     });
     let renew = StoredWrite::Renew(RenewStoredSession {
         rev: 1,

@@ -6,5 +6,6 @@ mod growth;
 mod late_writes;
 pub(crate) mod own_keys;
 mod plain;
+mod quarantine;
 mod room;
 pub(crate) mod transactions;

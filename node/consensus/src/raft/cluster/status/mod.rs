@@ -15,7 +15,7 @@ use crate::raft::peers::wire::{
     Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
     ProductionReadiness,
 };
-use curfew_model::codec::{LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
+use curfew_model::codec::{DIRECT_USE_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
 use futures::future::{join, join_all};
@@ -270,6 +270,9 @@ impl StatusReporter {
             (seconds > 0 && protocol >= SEQUENCE_IDS_LEVEL).then_some(seconds);
         health.refused.retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
         health.handshakes.take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
+        health
+            .used_directly_at
+            .take_if(|_| protocol < DIRECT_USE_LEVEL);
         let mut provision = self
             .provision
             .lock()

@@ -1,0 +1,226 @@
+//! Decides whether logouts hold in an application that stores its sessions in Curfew, and chooses
+//! the one fix to suggest if they may not.
+
+use super::check::{Check, Finding};
+use super::words::shell_word;
+use curfew_model::domain::{DropReason, SUGGESTED_QUARANTINE_MS};
+use curfew_state::{ApplicationStore, DroppedSaves, State, StoredCounts};
+use std::sync::Arc;
+use std::time::Duration;
+
+const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`";
+
+/// An application's late-save settings, and what it has been seen to do.
+pub(crate) struct LogoutEvidence<'a> {
+    name: &'a str,
+    store: Arc<ApplicationStore>,
+    counts: StoredCounts,
+    has_users: bool,
+}
+
+impl<'a> LogoutEvidence<'a> {
+    pub(crate) fn new(state: &State, name: &'a str) -> Self {
+        Self {
+            name,
+            store: state.store_of(name).cloned().unwrap_or_default(),
+            counts: state.stored_in(name),
+            has_users: state.has_visible_users(name),
+        }
+    }
+
+    /// Whether the same key can hold a login again, so that a late save can pass for a new login.
+    fn reuses_keys(&self) -> bool {
+        let behavior = self.store.behavior;
+        let is_observed = self.counts.with_reusable_key > 0
+            || behavior.may_reuse_keys
+            || behavior.logout_keeps_key == Some(true);
+        self.store
+            .new_key_at_login
+            .map_or(is_observed, |is_new| !is_new)
+    }
+
+    pub(crate) fn needs_quarantine(&self) -> bool {
+        self.has_users && self.reuses_keys() && self.store.quarantine_ms == 0
+    }
+
+    /// Whether nothing suggests that `--new-key-at-login` would lock browsers out.
+    fn may_issue_new_keys(&self) -> bool {
+        let behavior = self.store.behavior;
+        self.store.new_key_at_login.is_none()
+            && behavior.login_keeps_key != Some(true)
+            && behavior.logout_keeps_key != Some(true)
+    }
+
+    pub(crate) fn suggests_new_key_at_login(&self) -> bool {
+        self.may_issue_new_keys()
+            && self.counts.with_reusable_key > 0
+            && self.counts.with_new_key == self.counts.with_reusable_key
+    }
+
+    /// Returns `None` if no user is visible, which another finding reports.
+    pub(crate) fn verdict(&self) -> Option<Finding> {
+        let name = self.name;
+        let (check, title, effect, fix) = if let Some(fix) = self.fix_for_returned() {
+            let delay = self
+                .store
+                .behavior
+                .returned_after_ms
+                .map(|ms| format!("{} ", seconds(ms)));
+            (
+                Check::LoginReturned,
+                format!(
+                    "{name}: a login has reappeared {}after it ended",
+                    delay.unwrap_or_default()
+                ),
+                match self.counts.remembered {
+                    0 => {
+                        "An old cookie works again. Either the user logged in again under the same session ID, or a late save restored the login."
+                    }
+                    _ => "A remember-me cookie logged a revoked user back in.",
+                },
+                fix,
+            )
+        } else if self.counts.remembered > 0 {
+            (
+                Check::LogoutUnsafe,
+                format!("{name}: remember-me cookies can undo a revocation"),
+                "The application restores logins from a cookie that Curfew cannot revoke.",
+                REPLACE_REMEMBER_ME.to_owned(),
+            )
+        } else if self.needs_quarantine() {
+            let cause = match self.store.behavior.logout_keeps_key {
+                Some(true) => "its logout keeps the session ID",
+                _ => "it may reuse the ID of an ended session",
+            };
+            (
+                Check::LogoutUnsafe,
+                format!("{name}: logouts are not guaranteed, because {cause}"),
+                "Curfew can't reliably tell a late save from a new login, so a request in flight may undo a logout or revocation.",
+                self.set_quarantine(),
+            )
+        } else {
+            return self.has_users.then(|| self.safe());
+        };
+        let effect = [Some(effect.to_owned()), self.dropped()]
+            .into_iter()
+            .flatten();
+        Some(
+            check
+                .found(title, effect.collect::<Vec<_>>().join(" "))
+                .step(format!("{fix}.")),
+        )
+    }
+
+    fn safe(&self) -> Finding {
+        let has_promise = self.store.new_key_at_login == Some(true) || self.store.quarantine_ms > 0;
+        let claim = if self.reuses_keys() {
+            let quarantine = seconds(self.store.quarantine_ms);
+            format!(
+                "logouts and revocations hold against requests that finish within the quarantine of {quarantine}; a slower request is blocked or reported"
+            )
+        } else if has_promise || self.store.behavior.logout_keeps_key.is_some() {
+            "logouts and revocations hold against requests in flight".to_owned()
+        } else {
+            "revocations hold against requests in flight; to check the application's own logout, log out once and run this command again".to_owned()
+        };
+        let stricter = self.suggests_new_key_at_login().then(|| {
+            "Every login so far had a new session ID. If that is always true, `--new-key-at-login` blocks slower requests too.".to_owned()
+        });
+        Check::LogoutSafe
+            .found(format!("{}: {claim}", self.name), "")
+            .steps(self.dropped())
+            .steps(stricter)
+    }
+
+    /// The next step if active logins have reappeared. Each step is suggested only until it is taken.
+    pub(crate) fn fix_for_returned(&self) -> Option<String> {
+        const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned";
+        let is_protected =
+            self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
+        let fix = if self.counts.returned == 0 {
+            return None;
+        } else if self.counts.remembered > 0 {
+            REPLACE_REMEMBER_ME.to_owned()
+        } else if self.needs_quarantine() {
+            self.set_quarantine()
+        } else if is_protected && self.store.behavior.returned_after_ms.is_none() {
+            return Some(format!(
+                "This happened under earlier settings, so you only need to {REVOKE}"
+            ));
+        } else if self.may_issue_new_keys()
+            && (self.store.behavior.login_keeps_key.is_some() || !self.has_users)
+        {
+            let command = fields_command(self.name, "--new-key-at-login");
+            format!(
+                "Make sure that every login gets a new session ID, even in a browser that has an old cookie, and then run `{command}`. That option locks out any browser that keeps its ID"
+            )
+        } else {
+            "If requests can take that long, raise `--quarantine`. Otherwise, this was a real login: change the application to issue a new session ID at each login, so that old cookies stay invalid".to_owned()
+        };
+        Some(format!("{fix}. Then {REVOKE}"))
+    }
+
+    fn set_quarantine(&self) -> String {
+        let command = fields_command(self.name, &quarantine_flag());
+        format!(
+            "Run `{command}`. Unlike --new-key-at-login, this can't lock anyone out, but automated tests must wait that long before logging in again under the same ID"
+        )
+    }
+
+    fn dropped(&self) -> Option<String> {
+        let DroppedSaves {
+            count,
+            last_at,
+            delay_ms,
+            reason,
+        } = self.store.behavior.dropped?;
+        let why = match reason {
+            DropReason::StaleRead(()) => "Its request had read the old session.",
+            DropReason::OldKey(()) => {
+                "It used the old session ID, although this application's logins are expected to get a new one."
+            }
+            DropReason::NotRead(()) => {
+                "It may have been a real login, but Curfew didn't see its request read the session first."
+            }
+            DropReason::Quarantine(()) => {
+                "The key had not been read since its `--quarantine` passed. If it was a real login, the next attempt will succeed."
+            }
+        };
+        let delay = seconds(delay_ms);
+        Some(format!(
+            "Saves dropped as late: {count}. The last one arrived at {last_at}, {delay} after its session ended. {why}"
+        ))
+    }
+}
+
+/// The verdict for an application that has never stored a session through the Redis-compatible
+/// endpoint.
+pub(crate) fn without_stored_sessions(state: &State, name: &str) -> Finding {
+    if state.records_of_application(name).sessions > 0 {
+        let title = format!(
+            "{name}: Curfew has its sessions, and none of them uses the Redis-compatible endpoint"
+        );
+        return Check::UsersSeen.found(title, "");
+    }
+    Check::LoginsMissing
+        .found(
+            format!("{name}: Curfew has no sessions from this application"),
+            "If users are logged in, their sessions are stored elsewhere, and Curfew cannot revoke them.",
+        )
+        .step("Log in once, and run this command again. If this finding remains, configure the application's session store. For example, Spring Boot 4 keeps sessions in memory unless it depends on `spring-boot-starter-session-data-redis`.")
+}
+
+pub(crate) fn fields_command(application: &str, flags: &str) -> String {
+    format!(
+        "curfew applications fields {} {flags}",
+        shell_word(application)
+    )
+}
+
+pub(super) fn quarantine_flag() -> String {
+    format!("--quarantine {}s", SUGGESTED_QUARANTINE_MS / 1_000)
+}
+
+fn seconds(ms: u64) -> String {
+    format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
+}

@@ -1,0 +1,21 @@
+//! Detects plain JWT libraries and introspection clients that depend on this node. They use a single
+//! URL, so they fail when it leads to a node that is down.
+
+use crate::request::call::Call;
+use actix_web::http::header::HOST;
+use std::sync::atomic::Ordering;
+
+/// Records the request if it was addressed to this node rather than to a load balancer.
+pub(super) fn record(call: &Call) {
+    let own = call.shared.cluster.api_address();
+    let without_default_port = own.strip_suffix(":443").or(own.strip_suffix(":80"));
+    let host = call.header(&HOST).ok().flatten().unwrap_or_default();
+    if without_default_port
+        .into_iter()
+        .chain([own])
+        .any(|own| own.eq_ignore_ascii_case(host))
+    {
+        let now = call.shared.cluster.now();
+        call.shared.used_directly_at.store(now.0, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,58 @@
+//! Updates to the fields of a Redis hash.
+
+use super::counter::{AddToCounter, ValueFault};
+use crate::domain::Blob;
+use crate::hash::{self, Fields};
+use crate::tagged;
+
+tagged! {
+    /// An update to a hash.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum HashUpdate {
+        /// Sets fields, and counts the new ones.
+        1 => Set(Vec<(Blob, Blob)>),
+        /// Sets a field unless it exists, and counts it if it is new.
+        2 => SetIfAbsent((Blob, Blob)),
+        /// Adds to the integer in a field, and returns the sum.
+        3 => Add((Blob, i64)),
+        /// Deletes fields, and counts those that existed.
+        4 => Delete(Vec<Blob>),
+    }
+}
+
+impl HashUpdate {
+    /// Returns the updated value, or `None` if no field remains, and the command's result.
+    ///
+    /// # Errors
+    /// If the old value is not a hash, or a field cannot be incremented.
+    pub fn applied_to(&self, old: Option<&[u8]>) -> Result<(Option<Vec<u8>>, i64), ValueFault> {
+        let digits;
+        let fields = old.map_or(Some(Fields::new()), hash::decode);
+        let mut fields = fields.ok_or(ValueFault::NoHash(()))?;
+        let result = match self {
+            Self::Set(pairs) => pairs
+                .iter()
+                .map(|(name, content)| i64::from(fields.insert(&name.0, &content.0).is_none()))
+                .sum(),
+            Self::SetIfAbsent((name, content)) => {
+                let is_new = !fields.contains_key(&*name.0);
+                fields.entry(&name.0).or_insert(&content.0);
+                is_new.into()
+            }
+            Self::Add((name, amount)) => {
+                let sum = match AddToCounter::sum(*amount, fields.get(&*name.0).copied()) {
+                    Err(ValueFault::NoInteger(())) => Err(ValueFault::NoIntegerField(())),
+                    sum => sum,
+                }?;
+                digits = sum.to_string();
+                fields.insert(&name.0, digits.as_bytes());
+                sum
+            }
+            Self::Delete(names) => names
+                .iter()
+                .map(|name| i64::from(fields.remove(&*name.0).is_some()))
+                .sum(),
+        };
+        Ok(((!fields.is_empty()).then(|| hash::encode(&fields)), result))
+    }
+}

@@ -1,0 +1,52 @@
+//! Encodes a Redis hash as one value: a signature, followed by length-prefixed names and contents.
+
+use std::collections::BTreeMap;
+
+/// No framework's format begins with these bytes, and the listener rejects a string that does.
+pub const SIGNATURE: &[u8] = b"\0\xffcurfew-hash\xff\x01";
+
+/// The contents of a hash's fields, by name.
+pub type Fields<'a> = BTreeMap<&'a [u8], &'a [u8]>;
+
+/// Returns `None` if the value is not a hash or is damaged.
+#[must_use]
+pub fn decode(value: &[u8]) -> Option<Fields<'_>> {
+    let mut fields = Fields::new();
+    for_each_field(value, |name, content| {
+        fields.insert(name, content).is_none().then_some(())
+    })?;
+    Some(fields)
+}
+
+/// Returns the value to store. Equal hashes have equal values.
+///
+/// # Panics
+/// If a name or content is 4 GiB or larger, which no request can be.
+#[must_use]
+pub fn encode(fields: &Fields<'_>) -> Vec<u8> {
+    let mut value = SIGNATURE.to_vec();
+    for part in fields.iter().flat_map(|(name, content)| [name, content]) {
+        let length = u32::try_from(part.len()).expect("a field is smaller than 4 GiB");
+        value.extend(length.to_be_bytes());
+        value.extend(*part);
+    }
+    value
+}
+
+/// Calls `visit` with each name and its content. Returns `None` if the value is damaged or `visit`
+/// returns `None`.
+pub fn for_each_field<'a>(
+    value: &'a [u8],
+    mut visit: impl FnMut(&'a [u8], &'a [u8]) -> Option<()>,
+) -> Option<()> {
+    let mut rest = value.strip_prefix(SIGNATURE)?;
+    while !rest.is_empty() {
+        visit(take_part(&mut rest)?, take_part(&mut rest)?)?;
+    }
+    Some(())
+}
+
+fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = u32::from_be_bytes(*rest.split_off(..4)?.first_chunk()?);
+    rest.split_off(..usize::try_from(length).ok()?)
+}

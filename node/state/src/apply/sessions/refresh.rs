@@ -1,0 +1,89 @@
+//! Rotates refresh tokens, and revokes a session whose token was reused.
+
+use crate::State;
+use crate::apply::Entry;
+use crate::apply::remember::CommandResult;
+use crate::rows::StoredOutcome;
+use curfew_model::command::{Refresh, Refusal};
+use curfew_model::domain::{AuditRecord, RefreshAction, Revoked, Rotation, Session, TokenHash};
+use std::sync::Arc;
+
+const REUSED: &str = "refresh token reused";
+
+impl State {
+    /// Repeats the proposing node's lookup and decision, because that node may have been behind. The
+    /// lookup uses the secret, so a token from before a step-up finds no session.
+    pub(crate) fn refresh(
+        &mut self,
+        entry: Entry,
+        refresh: Refresh,
+    ) -> Result<CommandResult, Refusal> {
+        let Refresh { token, by } = refresh;
+        let found = self
+            .session_by_token(&token.secret)
+            .and_then(|session| Some((session.id, session.rotation?)));
+        let (id, rotation) = found.ok_or(Refusal::SessionNotFound(()))?;
+        let session = self.active(entry, &id)?;
+        match rotation.action(&token, entry.at) {
+            RefreshAction::IssueSuccessor | RefreshAction::KeepToken => {}
+            RefreshAction::Rotate => self.set_anchor(&session, Some(token.nonce)),
+            RefreshAction::Revoke => return self.revoke_reused(entry, session, by),
+        }
+        Ok(CommandResult::once(StoredOutcome::Session(session.rev)))
+    }
+
+    /// Clears every anchor. A restored state lacks the latest rotations, so its anchors would make
+    /// current tokens look reused.
+    pub(crate) fn clear_anchors(&mut self) {
+        let sessions = self.tables.sessions.range(..);
+        let anchored: Vec<_> = sessions
+            .filter(|session| {
+                session
+                    .rotation
+                    .is_some_and(|rotation| rotation.anchor.is_some())
+            })
+            .filter(|session| session.ended.is_none())
+            .collect();
+        for session in anchored {
+            self.set_anchor(&session, None);
+        }
+    }
+
+    fn set_anchor(&mut self, session: &Session, anchor: Option<TokenHash>) {
+        let rotation = Some(Rotation { anchor });
+        self.put_session(
+            session,
+            Session {
+                rotation,
+                ..session.clone()
+            },
+        );
+    }
+
+    /// The audit record is part of the same entry, so it exists even if the proposing node crashes.
+    fn revoke_reused(
+        &mut self,
+        entry: Entry,
+        session: Arc<Session>,
+        by: String,
+    ) -> Result<CommandResult, Refusal> {
+        let reason = Some(REUSED.to_owned());
+        let record = AuditRecord {
+            at: entry.at,
+            key_name: by.clone(),
+            key_id: None,
+            client: "-".to_owned(),
+            method: "POST".to_owned(),
+            path: "/v1/sessions/refresh".to_owned(),
+            target: Some(format!("session_id {}", session.id)),
+            reason: reason.clone(),
+            request_id: "-".to_owned(),
+            status: 401,
+            code: Some("refresh_token_reused".to_owned()),
+            count: 1,
+        };
+        let result = self.revoke_one(entry, Some(session), Revoked { by, reason })?;
+        self.append_audit(vec![record]);
+        Ok(result)
+    }
+}

@@ -1,0 +1,115 @@
+//! Records how an application treats its stored sessions, so that `curfew doctor` can still give a
+//! verdict after those sessions have ended.
+
+use super::returned::SAME_REQUEST_MAX_MS;
+use crate::State;
+use crate::apply::Entry;
+use crate::bounds::APPLICATIONS_MAX;
+use crate::queries::late_saves::own_key;
+use crate::rows::{Behavior, DroppedSaves};
+use curfew_model::codec::QUARANTINE_LEVEL;
+use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
+
+/// The accuracy of [`Behavior::login_ended_at`], which limits how often its row is rewritten.
+const ACCURACY_MS: u64 = 3_600_000;
+
+impl State {
+    /// `replaced` is the session that had the key, and `revoked` is the login that `new` restores.
+    pub(super) fn observe_start(
+        &mut self,
+        new: &Session,
+        replaced: Option<&Session>,
+        revoked: Option<&Session>,
+    ) {
+        self.observe(&new.client_id, |behavior| {
+            behavior.has_stored = true;
+            match (replaced, revoked) {
+                (_, Some(revoked)) => {
+                    behavior.returned_after_ms = Some(ms_since_end(revoked, new.started_at))
+                }
+                _ if own_key(new).notes.has_new_key => {
+                    behavior.login_keeps_key.get_or_insert(false);
+                }
+                (Some(_), None) if new.user_id.is_some() => behavior.login_keeps_key = Some(true),
+                (Some(old), None) => {
+                    let is_reusable = own_key(old).writer != SessionWriter::NewKeyAtLogin(());
+                    behavior.logout_keeps_key = Some(is_reusable);
+                }
+                (None, None) => {}
+            }
+        });
+    }
+
+    /// Passport logs a user out in two steps: it saves the session without the user, and then
+    /// deletes it.
+    pub(super) fn observe_deletion(&mut self, entry: Entry, session: &Session) {
+        let login = self.last_login(&session.token, &session.client_id);
+        if login.is_some_and(|login| ms_since_end(&login, entry.at) <= SAME_REQUEST_MAX_MS) {
+            self.observe(&session.client_id, |behavior| {
+                // Deleting one login doesn't disprove an earlier logout that kept its key.
+                if session.user_id.is_none() || behavior.logout_keeps_key.is_none() {
+                    behavior.logout_keeps_key = Some(false);
+                }
+            });
+        }
+    }
+
+    pub(crate) fn observe_end(&mut self, session: &Session) {
+        let Some(key) = session.own_key.filter(|_| session.user_id.is_some()) else {
+            return;
+        };
+        // A record that becomes a non-session key was never a login.
+        if self
+            .store_of(&session.client_id)
+            .is_some_and(|store| store.is_moving())
+        {
+            return;
+        }
+        let now = self.last_at().0;
+        self.observe(&session.client_id, |behavior| {
+            behavior.has_stored = true;
+            behavior.login_ended_at = Some(Timestamp(now - now % ACCURACY_MS));
+            behavior.may_reuse_keys |= key.writer.may_reuse_keys();
+        });
+    }
+
+    pub(super) fn observe_drop(&mut self, entry: Entry, ended: &Session, reason: DropReason) {
+        self.observe(&ended.client_id, |behavior| {
+            behavior.dropped = Some(DroppedSaves {
+                count: behavior.dropped.map_or(0, |dropped| dropped.count) + 1,
+                last_at: entry.at,
+                delay_ms: ms_since_end(ended, entry.at),
+                reason,
+            });
+        });
+    }
+
+    /// Writes the application's row only if `change` modifies it.
+    fn observe(&mut self, application: &str, change: impl FnOnce(&mut Behavior)) {
+        let old = self.store_of(application).map(|store| store.behavior);
+        let mut new = old.unwrap_or_default();
+        change(&mut new);
+        if Some(new) == old || !self.has_level(QUARANTINE_LEVEL) {
+            return;
+        }
+        let entry = Entry {
+            index: self.last_applied,
+            at: self.last_at(),
+        };
+        // An entry can create only one row, and half of the rows are reserved for settings. An
+        // application without a row gets a verdict that is based on its active sessions alone.
+        let stores = &self.tables.stores;
+        if old.is_some() || stores.len() < APPLICATIONS_MAX / 2 && stores.get(entry.index).is_none()
+        {
+            self.change_store(entry, application, |store| store.behavior = new)
+                .expect("the table has space for the row");
+        }
+    }
+}
+
+fn ms_since_end(session: &Session, now: Timestamp) -> u64 {
+    session
+        .ended
+        .as_ref()
+        .map_or(0, |ending| now.ms_since(ending.at))
+}
