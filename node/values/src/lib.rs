@@ -66,8 +66,8 @@ pub enum Writer {
     /// PHP, Laravel, Symfony: one connection serves one request, and it reads the key before it
     /// writes.
     ReadsOnItsConnection,
-    /// Express, Fastify, koa, Django, Flask-Session (msgpack or JSON), Rails, scs, Spring: a login
-    /// gets a new key, and so does a request that finds its key empty.
+    /// Express, Fastify, koa, Django, Flask-Session (msgpack or JSON), Rails, scs, Spring: a
+    /// request that finds its key empty gets a new key. A login or a logout may keep the key.
     NewKeyIfEmpty,
     /// Gitea, Forgejo, Auth.js, Better Auth: each login gets a new key, but a request that finds its
     /// key empty may keep that key. So a login under an ended key is always a late save.

@@ -4,6 +4,8 @@ use curfew_values::{Reading, Survey, Surveyed, Writer, check_path, inspect, text
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use super::sample;
+
 const KEY: &str = "sess:q7m2c9d4e1f8a3b6c5d0e7f2a1";
 const CTFD_KEY: &str = "flask_cache_session9872629b-966c-44b4-9b5d-8debbc380ead";
 
@@ -74,7 +76,28 @@ fn one_login_is_enough_for_a_proposal() {
 }
 
 #[test]
+fn proposals_find_the_users_of_real_applications() {
+    for (name, path, user) in [
+        ("freshrss", "currentUser if loginOk", "ada"),
+        ("icinga", "user.localUsername", "ada"),
+        ("kanboard", "user.id", "1"),
+        ("postfixadmin", "sessid.username", "ada@shop.example"),
+        ("simplesamlphp", "authData.*.Attributes.uid.0", "ada"),
+    ] {
+        let paths = survey(&[(KEY, sample(name))]).user_fields;
+        assert_eq!(paths, [path]);
+        let found = inspect(KEY.as_bytes(), &sample(name), &paths);
+        assert_eq!(found.user.as_deref(), Some(user));
+    }
+}
+
+#[test]
 fn anonymous_sessions_get_no_proposal() {
+    assert!(
+        survey(&[(KEY, sample("freshrss-visitor"))])
+            .user_fields
+            .is_empty()
+    );
     for value in ANONYMOUS.lines() {
         assert_eq!(survey(&[(KEY, value)]).user_fields, [""; 0], "{value}");
     }
