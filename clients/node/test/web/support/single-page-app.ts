@@ -15,9 +15,9 @@ export interface Example {
 export async function startExample(folder: string, cluster: Cluster): Promise<Example> {
   await createProject(folder);
   const manual = await readFile("../../docs/use/single-page-apps.md", "utf8");
-  for (const name of ["server.mjs", "index.html"]) {
+  for (const [name, fence] of Object.entries({ "server.mjs": "```js\n", "index.html": "```html\n" })) {
     const source = await readFile(join("../examples/single-page-app", name), "utf8");
-    assert.ok(manual.includes(`\n${source}\`\`\``), `the manual's copy of ${name} differs from the example`);
+    assert.ok(manual.includes(fence + source + "```"), `the manual's copy of ${name} differs from the example`);
     await writeFile(join(folder, name), source);
   }
   const [port = 0] = await freePorts(1);
