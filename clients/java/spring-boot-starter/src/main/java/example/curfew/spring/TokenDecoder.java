@@ -1,0 +1,42 @@
+package example.curfew.spring;
+
+import example.curfew.Reason;
+import example.curfew.RejectedException;
+import example.curfew.Verifier;
+import java.util.List;
+import org.springframework.http.HttpStatus;
+import org.springframework.security.oauth2.core.OAuth2AuthenticationException;
+import org.springframework.security.oauth2.core.OAuth2TokenValidator;
+import org.springframework.security.oauth2.core.OAuth2TokenValidatorResult;
+import org.springframework.security.oauth2.jwt.BadJwtException;
+import org.springframework.security.oauth2.jwt.Jwt;
+import org.springframework.security.oauth2.jwt.JwtValidationException;
+import org.springframework.security.oauth2.server.resource.BearerTokenError;
+
+/** Translates the verifier's results for Spring Security, on both web stacks. */
+record TokenDecoder(Verifier verifier, List<OAuth2TokenValidator<Jwt>> validators) {
+    Jwt decode(String token) {
+        Jwt jwt = verify(token);
+        for (OAuth2TokenValidator<Jwt> validator : validators) {
+            OAuth2TokenValidatorResult result = validator.validate(jwt);
+            if (result.hasErrors()) {
+                throw new JwtValidationException("an application validator rejected the JWT", result.getErrors());
+            }
+        }
+        return jwt;
+    }
+
+    private Jwt verify(String token) {
+        try {
+            return CurfewJwts.toJwt(token, verifier.verify(token));
+        } catch (RejectedException error) {
+            Reason reason = error.reason();
+            if (reason != Reason.VERIFIER_STALE) {
+                throw new BadJwtException(reason.code(), error);
+            }
+            // Spring can turn any JwtException into a 401, but its entry points honor a BearerTokenError's status.
+            var stale = new BearerTokenError(reason.code(), HttpStatus.SERVICE_UNAVAILABLE, reason.description(), null);
+            throw new OAuth2AuthenticationException(stale, error);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+package shop;
+
+import java.util.HashMap;
+import java.util.Map;
+import org.springframework.http.ResponseEntity;
+import org.springframework.security.core.annotation.AuthenticationPrincipal;
+import org.springframework.security.oauth2.jwt.Jwt;
+import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.RestController;
+
+/** The routes that clients/suite requires, except for the event stream, which depends on the web stack. */
+@RestController
+class Routes {
+    @GetMapping("/public")
+    String publicPage() {
+        return "public";
+    }
+
+    @GetMapping("/hello")
+    ResponseEntity<String> hello(@AuthenticationPrincipal Jwt jwt) {
+        return ResponseEntity.ok().varyBy("Accept-Language").body(jwt == null ? "nobody" : jwt.getSubject());
+    }
+
+    @GetMapping("/me")
+    Map<String, Object> me(@AuthenticationPrincipal Jwt jwt) {
+        var fields = new HashMap<String, Object>();
+        fields.put("user_id", jwt.getSubject());
+        fields.put("session_id", jwt.getClaim("sid"));
+        fields.put("role", jwt.getClaim("role"));
+        return fields;
+    }
+}

@@ -1,0 +1,44 @@
+package example.curfew.internal.token;
+
+import example.curfew.Session;
+import example.curfew.internal.json.JsonObject;
+import example.curfew.internal.json.JsonParser;
+import example.curfew.internal.json.MalformedException;
+import java.util.List;
+import java.util.Map;
+import java.util.regex.Pattern;
+
+/** Validates and reads the claims that verification depends on. */
+public final class Claims {
+    public static final Pattern SESSION_ID = Pattern.compile("ses_[\\w-]{21}[AQgw]");
+    private static final Pattern NOT_EMPTY = Pattern.compile("(?s).+");
+    private static final int DEPTH_MAX = 16;
+    private static final long LIFETIME_MAX_SECONDS = 3600;
+
+    private Claims() {}
+
+    public static Map<String, Object> parse(byte[] payload, String audience) throws MalformedException {
+        JsonObject claims = JsonParser.parse(payload, DEPTH_MAX);
+        for (String name : List.of("iss", "sub", "client_id", "jti")) {
+            claims.matching(name, NOT_EMPTY);
+        }
+        claims.matching("sid", SESSION_ID);
+        claims.integer("rev");
+        if (claims.has("nbf")) {
+            claims.integer("nbf");
+        }
+        List<?> audiences = claims.get("aud") instanceof String single ? List.of(single) : claims.array("aud");
+        boolean wellFormed = audiences.stream().allMatch(item -> item instanceof String name && !name.isEmpty());
+        MalformedException.unless(wellFormed && audiences.contains(audience), "its audience is not " + audience);
+        MalformedException.unless(!claims.has("cnf"), "it is bound to a key, so it is not a bearer token");
+        long lifetime = claims.integer("exp") - claims.integer("iat");
+        MalformedException.unless(lifetime > 0 && lifetime <= LIFETIME_MAX_SECONDS, "its lifetime is invalid");
+        return claims.fields();
+    }
+
+    /** Returns an integer claim, or 0 if an optional claim is missing or has another type. */
+    public static long integer(Session session, String name) {
+        Object value = session.claims().get(name);
+        return JsonObject.isInteger(value) ? (Long) value : 0;
+    }
+}

@@ -1,0 +1,124 @@
+"""Builds the service in docs/use/java.md outside the checkout, and tests it with three TLS nodes.
+
+It needs `mvn` and `java`, and installs the Java libraries in the local Maven repository, as the page does. CURFEW_BIN
+is the path of the node's binary. Arguments select checks by name.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+import sys
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from servers import ROOT, START_SECONDS, Nodes, Server, run, run_checks
+from spring import JAVA_OPTIONS
+from wire import PATIENCE_SECONDS, Exchange, Headers, until
+
+
+class Site(Nodes):
+    def __init__(self, folder: Path, cleanup: ExitStack) -> None:
+        super().__init__(folder, cleanup)
+        self.service = self.launch(self.variables)
+        self.service.wait_for("/me", 401)
+
+    def launch(self, variables: dict[str, str]) -> Server:
+        port = next(self.ports)
+        command = ["java", *JAVA_OPTIONS, "-jar", "orders/target/orders-1.jar"]
+        settings = {**variables, "SERVER_ADDRESS": "127.0.0.1", "SERVER_PORT": str(port)}
+        service = Server(command, settings, port, self.folder / f"shop-{port}.log")
+        self.cleanup.callback(service.kill)
+        return service
+
+    def log_in(self) -> Headers:
+        started = json.loads(self.curfew("session", "start", "ada", "--key-file=shop.env", "--json"))
+        return {"authorization": f"Bearer {started['session_jwt']}"}
+
+    def expect(self, status: int, credential: Headers) -> None:
+        """Waits for this status, and allows only 503 before it."""
+
+        def attempt() -> object:
+            response = self.service.send("GET /me", credential)
+            return response.status != 503 and response.expect(status)
+
+        until(f"the service returns {status}", attempt)
+
+
+def revocation_rejects_the_jwt_and_ends_its_stream(site: Site) -> None:
+    credential = site.log_in()
+
+    def open_stream() -> Exchange | None:
+        exchange = site.cleanup.enter_context(Exchange(site.service.port, "GET /events", credential))
+        return exchange if exchange.head().status == 200 else None
+
+    events = until("the stream opens", open_stream)
+    assert b"Hello ada" in events.stream.readline()
+    site.curfew("session", "revoke", "--user=ada", "--key-file=shop.env", "--confirm=everywhere")
+    site.expect(401, credential)
+    assert events.ends_properly(PATIENCE_SECONDS)
+
+
+def failed_node_never_causes_a_401(site: Site) -> None:
+    def has_left(url: str) -> bool:
+        site.expect(200, credential)
+        return followed() != url
+
+    def followed() -> str:
+        return site.service.log.rpartition("following the revocation feed at ")[2].partition("\n")[0]
+
+    credential = site.log_in()
+    for fault in (signal.SIGSTOP, signal.SIGKILL):
+        site.expect(200, credential)
+        url = followed()
+        site.nodes[site.urls.index(url)].process.send_signal(fault)
+        until("the service follows another node", partial(has_left, url))
+        site.expect(200, credential)
+        site.repair()
+
+
+def wrong_api_key_is_reported(site: Site) -> None:
+    key = "cfk_" + "0" * 48
+    service = site.launch({**site.variables, "CURFEW_API_KEY": key})
+    until("the service reports the key", lambda: "the node rejected the API key" in service.log, START_SECONDS)
+    assert key not in service.log
+    service.kill()
+
+
+def untrusted_nodes_cause_503_and_a_hint(site: Site) -> None:
+    service = site.launch({**site.variables, "CURFEW_CA_FILE": ""})
+    service.wait_for("/me", 401)
+    until("the service reports the certificate", lambda: "check CURFEW_CA_FILE" in service.log)
+    service.send("GET /me", site.log_in()).expect(503, "verifier_stale")
+    service.kill()
+
+
+CHECKS = [
+    revocation_rejects_the_jwt_and_ends_its_stream,
+    failed_node_never_causes_a_401,
+    wrong_api_key_is_reported,
+    untrusted_nodes_cause_503_and_a_hint,
+]
+
+
+def blocks(fence: str) -> list[str]:
+    return [rest.split("```")[0] for rest in (ROOT / "docs/use/java.md").read_text().split(fence)[1:]]
+
+
+def build(folder: Path) -> None:
+    shutil.copytree(ROOT / "clients/java", folder / "libraries", ignore=shutil.ignore_patterns("target"))
+    project = folder / "orders"
+    for source in blocks("```java\n"):
+        file = project / source.splitlines()[0].removeprefix("// ")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(source)
+    [pom] = blocks("```xml\n")
+    (project / "pom.xml").write_text(pom)
+    for arguments in (["--file=libraries", "install", "-Dmaven.test.skip"], ["--file=orders", "package"]):
+        run(["mvn", "--batch-mode", "--quiet", *arguments], folder, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
+
+
+if __name__ == "__main__":
+    sys.exit(run_checks(__doc__, CHECKS, build, Site))
