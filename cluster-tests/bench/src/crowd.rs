@@ -1,4 +1,4 @@
-//! Sends an exact number of requests over many connections, to prepare a measurement.
+//! Sends an exact number of requests over many connections.
 
 use super::NoFigure;
 use std::io;

@@ -36,6 +36,7 @@ mod wrk;
 
 pub use options::BenchOptions;
 pub use report::BenchReport;
+pub use requests::backdated;
 pub use rows::measure;
 
 use serde::Serialize;

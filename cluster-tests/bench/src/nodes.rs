@@ -2,7 +2,6 @@
 
 use super::options::BenchOptions;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::mock::ALLOW_LOOPBACK;
 use std::net::SocketAddr;
 use std::ops::Deref;
 
@@ -27,10 +26,8 @@ impl Nodes {
         Self(cluster)
     }
 
-    pub(crate) fn form_calling_loopback(options: &BenchOptions, count: u64) -> Self {
-        Self(TestCluster::formed_as(
-            plan(options, count).settings(ALLOW_LOOPBACK),
-        ))
+    pub(crate) fn form_with_settings(options: &BenchOptions, count: u64, toml: &str) -> Self {
+        Self(TestCluster::formed_as(plan(options, count).settings(toml)))
     }
 
     pub(crate) fn form_behind_relays(options: &BenchOptions, count: u64) -> Self {

@@ -13,6 +13,7 @@ pub(crate) enum Row {
     Authenticate,
     Restart,
     Memory,
+    Refresh,
     Strict,
     Login,
     Revocation,

@@ -1,6 +1,8 @@
 //! The HTTP requests that the benchmark sends to a node.
 
 use super::{NoFigure, crowd};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_tests::facts::wait_for;
 use cluster_tests::load::wire::{Wire, WireReply, post};
 use serde_json::{Value, json};
@@ -8,6 +10,7 @@ use std::net::SocketAddr;
 
 pub(crate) const START: &str = "/v1/sessions";
 pub(crate) const AUTHENTICATE: &str = "/v1/sessions/authenticate";
+pub(crate) const REFRESH: &str = "/v1/sessions/refresh";
 pub(crate) const REVOKE: &str = "/v1/sessions/revoke";
 
 /// A started session and its credentials.
@@ -27,6 +30,20 @@ pub(crate) fn credentials(body: &str) -> Credentials {
         token: text(&body["session_token"]),
         jwt: text(&body["session_jwt"]),
     }
+}
+
+/// Zeroes a refresh token's timestamp, which is its last 8 bytes, so that it is old enough to rotate.
+///
+/// # Panics
+/// If `token` is not a refresh token.
+#[must_use]
+pub fn backdated(token: &str) -> String {
+    let encoded = token.strip_prefix("cft_").expect("a token has a prefix");
+    let mut bytes = URL_SAFE_NO_PAD
+        .decode(encoded)
+        .expect("a token is base64url");
+    *bytes.last_chunk_mut().expect("a token has a timestamp") = [0_u8; 8];
+    format!("cft_{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
 /// The `api` listener of a node, and an API key for it.
@@ -74,7 +91,7 @@ pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFi
 }
 
 /// Repeats the request while the node is overloaded. This is only for requests that are not timed.
-fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
+pub(crate) fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
     let reply = wait_for("a status other than 503", || match wire.ask(request) {
         Ok(reply) if reply.status == 503 => None,
         other => Some(other),

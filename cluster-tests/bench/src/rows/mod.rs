@@ -6,6 +6,7 @@ mod beside_etcd;
 mod express;
 mod failover;
 mod provider;
+mod refresh;
 mod regions;
 mod size;
 mod store;
@@ -81,6 +82,7 @@ fn measure_row(
         }
         Row::Restart => size::restart(bench, started(bench, full_node)?),
         Row::Memory => size::memory(bench, started(bench, full_node)?),
+        Row::Refresh => refresh::measure(bench),
         Row::Strict => beside_etcd::strict(bench),
         Row::Login => beside_etcd::login(bench),
         Row::Revocation => beside_etcd::revocation(bench),

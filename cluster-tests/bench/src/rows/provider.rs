@@ -6,7 +6,7 @@ use crate::line::{Line, Unit};
 use crate::nodes::Nodes;
 use crate::rounds::Bench;
 use cluster_tests::clock::now_us;
-use cluster_tests::mock::MockProvider;
+use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider};
 use serde_json::json;
 
 const NODES: u64 = 3;
@@ -14,7 +14,7 @@ const NODES: u64 = 3;
 const SHOP: &str = "shop";
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
-    let nodes = Nodes::form_calling_loopback(bench.options, NODES);
+    let nodes = Nodes::form_with_settings(bench.options, NODES, ALLOW_LOOPBACK);
     let (provider, operator) = (MockProvider::start(), nodes.client("operator"));
     let add = |what: &str, body| {
         let added = operator.admin(1, "POST", &format!("/admin/v1/{what}"), Some(&body));

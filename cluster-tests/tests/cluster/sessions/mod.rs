@@ -6,5 +6,6 @@ mod idle_edge;
 mod keyed_starts;
 mod parallel_refreshes;
 mod policy;
+mod refresh_tokens;
 mod retried_start_revives_nothing;
 mod sessions_per_user;

@@ -1,0 +1,350 @@
+//! Refresh token rotation on three nodes. Reuse revokes a session everywhere, whereas replication
+//! lag, restores, and upgrades never log out an honest client.
+//!
+//! The tests backdate a token instead of waiting 10 minutes for it to rotate.
+
+use crate::common::proxied_verifier::ProxiedVerifier;
+use cluster_bench::backdated;
+use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
+use cluster_tests::cluster::{ClusterPlan, LONG_TIMEOUT_SETTINGS, TestCluster};
+use cluster_tests::facts;
+use cluster_tests::http::HttpAnswer;
+use cluster_tests::mock::{ALLOW_LOOPBACK, MockReceiver};
+use cluster_tests::proxy::LinkState;
+use curfew_verifier::Refused;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::thread;
+use test_support::wait_until;
+
+const NODES: [u64; 3] = [1, 2, 3];
+const USER: &str = "ada";
+/// The last peer protocol without rotation.
+const EARLIER_PROTOCOL: u64 = 22;
+
+#[test]
+fn lagging_follower_accepts_a_successor() {
+    let plan = ClusterPlan::new("refresh_lag", 3).settings(LONG_TIMEOUT_SETTINGS);
+    let cluster = TestCluster::formed_as(plan);
+    let backend = Backend::new(&cluster);
+    let applied = |node| {
+        wait_until("a node reports its index", || {
+            cluster.status(node)?.node.applied_index
+        })
+    };
+    // An election can interrupt an attempt, but no attempt may get a 401.
+    wait_until(
+        "a follower serves a refresh that arrived while it lagged",
+        || {
+            let leader = cluster.all_fresh();
+            let follower = leader % 3 + 1;
+            let token = backend.rotate(leader, &backend.login(leader).token);
+            cluster.applied(follower, applied(leader));
+
+            // The follower misses this rotation, so in its state the successor looks reused.
+            cluster.set_link(leader, follower, LinkState::Hold);
+            let successor = backend.rotate(leader, &token);
+            let rotated_at = applied(leader);
+            let (response, has_lagged) = thread::scope(|scope| {
+                let request = scope.spawn(|| backend.try_refresh(follower, &successor));
+                wait_until("the follower asks the leader or responds", || {
+                    applied(leader) > rotated_at || request.is_finished()
+                });
+                let has_lagged = applied(follower) < rotated_at;
+                cluster.heal();
+                (request.join().expect("the request completes"), has_lagged)
+            });
+            backend.rotate(follower, &successor);
+            let response = response.inspect(|response| assert_eq!(response.verdict(), "200"));
+            response.is_ok() && has_lagged
+        },
+    );
+    facts::equal_digests(&cluster);
+}
+
+#[test]
+fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
+    let cluster = TestCluster::formed("refresh_race", 3);
+    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::ready(&cluster, 1));
+    let operator = cluster.client("operator").everywhere();
+    for revoking_node in NODES {
+        let sessions = NODES.map(|node| (node, backend.login(node)));
+        thread::scope(|scope| {
+            let backend = &backend;
+            let clients = sessions.each_ref().map(|(node, session)| {
+                (
+                    session,
+                    scope.spawn(move || backend.rotate_until_revoked(*node, session)),
+                )
+            });
+            // Let some rotations commit first, so that the revocation lands among them.
+            cluster.applied(revoking_node, sessions[2].1.index + 6);
+            wait_until("the revocation is confirmed", || {
+                operator.revoke_user(revoking_node, USER, None).ok()
+            });
+            for (session, client) in clients {
+                for jwt in client.join().expect("the client sees the revocation") {
+                    let session = StartedSession {
+                        jwt,
+                        ..session.clone()
+                    };
+                    backend.assert_revoked(&session, ReadLevel::Local);
+                    assert_eq!(verify(&verifier, &session), Err(Refused::Revoked));
+                }
+            }
+        });
+    }
+    facts::equal_digests(&cluster);
+}
+
+#[test]
+fn reuse_revokes_the_session_on_nodes_verifiers_and_webhooks() {
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("refresh_reuse", 3).settings(ALLOW_LOOPBACK));
+    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::ready(&cluster, 1));
+    let receiver = MockReceiver::start(Some(204));
+    let webhook = json!({"name": "crm", "url": receiver.url()});
+    backend
+        .client
+        .admin(1, "POST", "/admin/v1/webhooks", Some(&webhook))
+        .done("adding the webhook");
+
+    let (mut session, other_device) = (backend.login(1), backend.login(2));
+    // The attacker exchanges a copy of the first token, and then the owner rotates twice.
+    let stolen = backend.rotate(1, &session.token);
+    session.token = backend.rotate(2, &session.token);
+    session.token = backend.rotate(3, &session.token);
+    assert_eq!(verify(&verifier, &session), Ok(()));
+
+    let reuse = backend.refresh(cluster.a_follower(), &backdated(&stolen));
+    assert_eq!(reuse.verdict(), "401 refresh_token_reused");
+    backend.assert_revoked(&session, ReadLevel::Strict);
+    wait_until("the verifier rejects the JWT", || {
+        verifier.try_it(&session) == Err(Refused::Revoked)
+    });
+    let message = wait_until("the webhook is delivered", || receiver.messages().pop());
+    let message: Value = serde_json::from_str(&message.body).expect("the message is JSON");
+    let revocation = &message["data"]["revocations"][0];
+    assert_eq!(revocation["session_id"], session.session, "{message}");
+    assert_eq!(revocation["reason"], "refresh token reused", "{message}");
+
+    backend.rotate(3, &other_device.token);
+    assert_eq!(verify(&verifier, &other_device), Ok(()));
+    facts::equal_digests(&cluster);
+}
+
+#[test]
+fn restore_after_rotations_raises_no_false_alarm() {
+    let cluster = TestCluster::formed("refresh_restore", 3);
+    let backend = Backend::new(&cluster);
+    let tokens = [1, 2].map(|node| backend.rotate(1, &backend.login(node).token));
+    let backup = cluster.spare_file("backup");
+    cluster.run_command(&["backup", "--out", &backup]);
+    // The backup lacks these rotations. Each of the browser's tabs gets a different successor.
+    let [phone, browser] = tokens.map(|token| backend.rotate(2, &token));
+    let siblings = backend.rotate_concurrently(&browser);
+
+    restore(&cluster, &backup);
+
+    backend.rotate(3, &backend.rotate(2, &phone));
+    // If the first sibling to arrive became the anchor, the others would look reused.
+    backend.assert_accepted(&siblings);
+    let successors = backend.rotate_concurrently(&siblings[0]);
+    backend.assert_accepted(&successors);
+    backend.rotate(1, &successors[2]);
+
+    let reuse = backend.refresh(1, &backdated(&browser));
+    assert_eq!(
+        reuse.verdict(),
+        "401 refresh_token_reused",
+        "detection resumes"
+    );
+    facts::equal_digests(&cluster);
+}
+
+#[test]
+fn rotation_is_rejected_until_every_member_is_upgraded() {
+    let cluster = TestCluster::planned(ClusterPlan::new("refresh_upgrade", 3));
+    for node in NODES {
+        cluster.speaks(node, EARLIER_PROTOCOL);
+    }
+    cluster.start_all();
+    cluster.all_fresh();
+    let backend = Backend::new(&cluster);
+    let existing = backend.client.start_with_retry(1, USER);
+    for upgraded in NODES {
+        for node in NODES {
+            let response = backend.try_login(node);
+            assert_eq!(response.verdict(), "400 invalid_field");
+            assert!(
+                response.detail().contains("finish the upgrade"),
+                "{response:?}"
+            );
+        }
+        cluster.speaks_newest(upgraded);
+        cluster.terminate(upgraded);
+        cluster.start(upgraded);
+        cluster.all_fresh();
+    }
+    wait_until("the cluster allows rotation", || {
+        backend.try_login(1).status == 201
+    });
+    let mut token = backend.login(1).token;
+    for node in NODES {
+        token = backend.rotate(node, &token);
+        let outcome = backend
+            .client
+            .authenticate(node, &existing, ReadLevel::Local);
+        assert!(outcome.is_active(), "{outcome:?}");
+    }
+    facts::equal_digests(&cluster);
+}
+
+/// An application's backend, which relays its clients' requests to the nodes.
+struct Backend<'a> {
+    cluster: &'a TestCluster,
+    client: RecordingClient,
+}
+
+impl<'a> Backend<'a> {
+    fn new(cluster: &'a TestCluster) -> Self {
+        let client = cluster.client("backend");
+        Self { cluster, client }
+    }
+
+    /// Sends a request once, and returns an error if it should be retried.
+    fn post(&self, node: u64, path: &str, body: &Value) -> Result<HttpAnswer, String> {
+        let client = self.client.clone().without_retries();
+        let response = client
+            .ask(node, "POST", path, Some(body))
+            .map_err(|error| error.to_string())?;
+        if let Some(token) = response.body["refresh_token"].as_str() {
+            self.cluster.recorder().secrets.learn(token);
+        }
+        match response.status {
+            408 | 503 | 504 => Err(response.verdict()),
+            _ => Ok(response),
+        }
+    }
+
+    fn try_login(&self, node: u64) -> HttpAnswer {
+        let body = json!({"user_id": USER, "rotation": true});
+        wait_until("a login completes", || {
+            self.post(node, "/v1/sessions", &body)
+        })
+    }
+
+    /// Starts a rotating session, whose `token` is the refresh token.
+    #[track_caller]
+    fn login(&self, node: u64) -> StartedSession {
+        let response = self.try_login(node);
+        StartedSession {
+            session: field(&response, "/session/session_id"),
+            user: USER.to_owned(),
+            token: field(&response, "/refresh_token"),
+            jwt: field(&response, "/session_jwt"),
+            index: response.index().expect("a write has a position"),
+            position: response.position.unwrap_or_default(),
+        }
+    }
+
+    fn try_refresh(&self, node: u64, token: &str) -> Result<HttpAnswer, String> {
+        self.post(
+            node,
+            "/v1/sessions/refresh",
+            &json!({"refresh_token": token}),
+        )
+    }
+
+    fn refresh(&self, node: u64, token: &str) -> HttpAnswer {
+        wait_until("a refresh completes", || self.try_refresh(node, token))
+    }
+
+    /// Returns the token's successor, or panics if the token is rejected.
+    #[track_caller]
+    fn rotate(&self, node: u64, token: &str) -> String {
+        field(&self.refresh(node, &backdated(token)), "/refresh_token")
+    }
+
+    /// Sends the same token to all nodes at once, as racing tabs do.
+    fn rotate_concurrently(&self, token: &str) -> [String; 3] {
+        thread::scope(|scope| {
+            let tabs = NODES.map(|node| scope.spawn(move || self.rotate(node, token)));
+            tabs.map(|tab| tab.join().expect("every tab gets a successor"))
+        })
+    }
+
+    /// Returns every JWT that the client obtained.
+    fn rotate_until_revoked(&self, node: u64, session: &StartedSession) -> BTreeSet<String> {
+        let (mut token, mut jwts) = (session.token.clone(), BTreeSet::from([session.jwt.clone()]));
+        let rejection = wait_until("a refresh is rejected", || {
+            let response = self.refresh(node, &backdated(&token));
+            if response.status != 200 {
+                return Some(response);
+            }
+            token = field(&response, "/refresh_token");
+            jwts.insert(field(&response, "/session_jwt"));
+            None
+        });
+        assert_eq!(rejection.verdict(), "401 session_revoked");
+        jwts
+    }
+
+    #[track_caller]
+    fn assert_accepted(&self, tokens: &[String]) {
+        for token in tokens {
+            for node in NODES {
+                assert_eq!(self.refresh(node, token).verdict(), "200", "node {node}");
+            }
+        }
+    }
+
+    /// Asserts that every node rejects both the JWT and the refresh token.
+    #[track_caller]
+    fn assert_revoked(&self, session: &StartedSession, level: ReadLevel) {
+        for node in NODES {
+            let outcome = self.client.authenticate_jwt(node, session, level);
+            assert!(outcome.is_no("session_revoked"), "node {node}: {outcome:?}");
+            let response = self.refresh(node, &session.token);
+            assert_eq!(response.verdict(), "401 session_revoked", "node {node}");
+        }
+    }
+}
+
+/// Destroys the cluster, and rebuilds all three nodes from a backup.
+fn restore(cluster: &TestCluster, backup: &str) {
+    for node in NODES {
+        cluster.kill(node);
+        cluster.wipe(node);
+    }
+    let data_dir = cluster.data_dir(1).display().to_string();
+    cluster.run_command(&[
+        "restore",
+        backup,
+        "--accept-resurrection",
+        "--data-dir",
+        &data_dir,
+    ]);
+    cluster.start_all();
+    cluster.fresh(&[1]);
+    for node in ["2", "3"] {
+        cluster.run_command(&["cluster", "admit", node]);
+    }
+    cluster.all_fresh();
+}
+
+/// The verifier's first verdict while it is fresh.
+fn verify(verifier: &ProxiedVerifier<'_>, session: &StartedSession) -> Result<(), Refused> {
+    wait_until("the verifier is fresh", || {
+        Some(verifier.try_it(session))
+            .filter(|verdict| !matches!(verdict, Err(Refused::Stale { .. })))
+    })
+}
+
+#[track_caller]
+fn field(response: &HttpAnswer, pointer: &str) -> String {
+    match response.body.pointer(pointer).and_then(Value::as_str) {
+        Some(value) => value.to_owned(),
+        None => panic!("the response ({}) has no {pointer}", response.verdict()),
+    }
+}
