@@ -17,6 +17,8 @@ from wire import Response, until
 
 REQUESTS_UNDER_WAY = 3
 REDIRECTS_MAX = 10
+# Several PHP applications report an uncaught exception with the status 200.
+ERROR_PAGE = re.compile('<b>Fatal error</b>|class="trackidtext"|^Internal Error: |RedisException')
 
 
 class PageError(Exception):
@@ -40,8 +42,7 @@ class Browser:
             self.cookies[cookie.name] = cookie.value
             if not cookie.value or cookie.attributes.get("max-age") == "0":
                 del self.cookies[cookie.name]
-        # PHP returns 200 for an uncaught exception if the application displays errors.
-        if response.status >= 500 or "<b>Fatal error</b>" in response.text:
+        if response.status >= 500 or ERROR_PAGE.search(response.text):
             raise PageError(response)
         return response
 
@@ -89,6 +90,8 @@ class FormApplication(Application):
     """An application with a login form, which a browser can submit again after its session has ended."""
 
     account = "ada"
+    token_cookies: tuple[str, ...] = ()
+    """Cookies that the application requires in addition to the session ID, and replaces at each login."""
 
     @abstractmethod
     def submit_login(self, browser: Browser, user: str) -> None: ...

@@ -1,4 +1,4 @@
-"""Kanboard with SQLite and the phpredis session handler."""
+"""Kanboard with SQLite and Predis. It enables strict mode, in which phpredis logs users out when a node fails."""
 
 from __future__ import annotations
 
@@ -13,6 +13,13 @@ php-gregwar-captcha php-matthiasmullie-minify php-pimple php-swiftmailer php-sym
 EXTENSIONS = ["pdo_sqlite", "xml", "dom", "simplexml", "gd", "mbstring"]
 LOGIN = "/?controller=AuthController&action=login"
 PROFILE = "/?controller=UserViewController&action=show"
+SETTINGS = """<?php
+define('SESSION_HANDLER', 'php');
+require '{predis}/usr/share/php/Predis/Autoloader.php';
+Predis\\Autoloader::register();
+$client = new Predis\\Client(getenv('REDIS_URL'), ['prefix' => 'PHPREDIS_SESSION:']);
+(new Predis\\Session\\Handler($client))->register();
+"""
 
 
 class Kanboard(FormApplication):
@@ -20,9 +27,9 @@ class Kanboard(FormApplication):
 
     def __init__(self, site: Site, store: Store) -> None:
         root = php.relocate(install.from_debian(*LIBRARIES.split(), unstable="kanboard"))
-        (root / "etc/kanboard/config.php").write_text("<?php define('SESSION_HANDLER', 'php');")
-        options, settings = php.session_options(store), {"DATA_DIR": str(site.new_folder())}
-        self.server = php.serve(site, root, "usr/share/kanboard", EXTENSIONS, options, settings, LOGIN)
+        (root / "etc/kanboard/config.php").write_text(SETTINGS.format(predis=install.from_debian("php-predis")))
+        settings = {**store, "DATA_DIR": str(site.new_folder())}
+        self.server = php.serve(site, root, "usr/share/kanboard", EXTENSIONS, {}, settings, LOGIN)
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"username": user, "password": "admin", **browser.hidden_field(LOGIN, "csrf_token")}

@@ -40,6 +40,9 @@ class NagVis(FormApplication):
         page = browser.open(PAGE)
         return None if 'name="_password"' in page.text else find(r"Logged in: (\w+)", page)
 
+    def user_id(self, user: str) -> str:
+        return "1"
+
 
 def try_out(site: Site) -> None:
     suggested.try_out(site, NagVis, php.behind_haproxy(site))

@@ -32,6 +32,8 @@ ACCOUNTS = "<?php $config = ['staff' => ['exampleauth:UserPass', '{user}:{passwo
 
 
 class SimpleSaml(FormApplication):
+    token_cookies = ("SimpleSAMLAuthToken",)
+
     def __init__(self, site: Site, store: Store) -> None:
         root = php.relocate(install.from_debian("simplesamlphp", "php-predis", "php-xml", "php-mbstring"))
         folder, (port, password) = site.new_folder(), php.port_and_password(store)

@@ -105,7 +105,8 @@ def log_in_again(site: Site, application: FormApplication, end: Ending, is_revoc
     time.sleep(QUARANTINE_SECONDS + 1)
     application.submit_login(browser, application.account)
     assert application.user(browser) == application.account, "the login was dropped"
-    # If the application keeps its session ID at login, the old cookie is valid again.
+    # If the application keeps its session ID at login, the old session cookie is valid again.
+    old.cookies |= {name: browser.cookies[name] for name in application.token_cookies}
     is_reported, is_valid = "login_returned" in site.findings(), application.user(old) is not None
     application.log_out(browser)
     assert is_valid or not is_reported, "doctor reported a returned login, but the old cookie is invalid"
