@@ -24,7 +24,7 @@ impl AppliedTimes {
     }
 
     /// The highest index that a node applied before this millisecond.
-    fn before(&self, ms: u64) -> u64 {
+    pub(super) fn before(&self, ms: u64) -> u64 {
         let count = self.firsts.partition_point(|(at_ms, _)| *at_ms < ms);
         self.firsts[..count].last().map_or(0, |(_, index)| *index)
     }
@@ -83,7 +83,13 @@ fn least_round_trip_ms(node: &Node) -> u64 {
     trips.min().filter(|_| !is_single).unwrap_or(0)
 }
 
-fn require(holds: bool, rule: &'static str, node: &Node, facts: impl FnOnce() -> String) {
+/// Stops the simulation unless the condition holds.
+pub(super) fn require(
+    holds: bool,
+    rule: &'static str,
+    node: &Node,
+    facts: impl FnOnce() -> String,
+) {
     if !holds {
         let found = format!("at {} ms on node {}: {}", now_ms(), node.id, facts());
         let evidence = vec![found, node.describe()];

@@ -14,6 +14,7 @@ mod own_build;
 mod plain;
 mod plan;
 mod reads;
+mod refreshes;
 mod summary;
 mod verifier;
 mod writes;
@@ -77,6 +78,9 @@ fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     while now_ms() < began_ms + plan.duration_ms {
         faults.tick(hosts);
         callers::tick(plan, hosts);
+        if plan.has_refreshes {
+            refreshes::tick(plan, hosts);
+        }
         hosts.tick()?;
     }
     faults.end(hosts);

@@ -31,6 +31,7 @@ pub(super) fn command(node: &Node, state: &State, call: CallNumber, request: Req
             let add = AddToCounter {
                 amount: 1,
                 first_ttl_ms: None,
+                restarts: false,
             };
             Command::WritePlain(write(COUNTER, PlainChange::Add(add)))
         }

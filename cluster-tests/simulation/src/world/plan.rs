@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub(super) duration_ms: u64,
     pub(super) write_every_ms: u64,
     pub(super) users: u64,
+    /// Whether clients rotate refresh tokens. They write often, and some bugs need an idle log.
+    pub(super) has_refreshes: bool,
     pub(super) policy: Policy,
     /// The operator changes `max_staleness` within this range.
     pub(super) max_staleness_ms: RangeInclusive<u64>,
@@ -89,6 +91,7 @@ impl Plan {
             snapshot_min_entries: magnitude(20..=2_000),
             log_keep_entries: magnitude(1..=200) - 1,
             feed_ring_len: magnitude(2..=256) as usize,
+            has_refreshes: one_in(2),
         }
     }
 }

@@ -29,6 +29,11 @@ pub(super) fn seen(session: &Session) -> SeenSession {
 }
 
 pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) {
+    authenticate(&node, session, is_strict).await;
+}
+
+/// Reads a session, and returns the response that it records in the history.
+pub(super) async fn authenticate(node: &Node, session: CallNumber, is_strict: bool) -> Response {
     let call = notes::begin_call(
         Place::Node(node.id.into()),
         Request::Read { session, is_strict },
@@ -36,14 +41,15 @@ pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) 
     let mut response = Response::Unavailable;
     let mut needs_barrier = is_strict;
     if !is_strict && node.cluster.freshness().fresh {
-        response = look_up(&node, call, session);
+        response = look_up(node, call, session);
         needs_barrier = matches!(response, Response::Verdict(Verdict::NotFound, _));
     }
     if needs_barrier {
-        let barrier = checked_barrier(&node).await;
-        response = barrier.map_or(Response::Unavailable, |()| look_up(&node, call, session));
+        let barrier = checked_barrier(node).await;
+        response = barrier.map_or(Response::Unavailable, |()| look_up(node, call, session));
     }
     notes::end_call(call, response);
+    response
 }
 
 pub(super) async fn load(node: Arc<Node>, key: StoredKey) {

@@ -32,6 +32,8 @@ pub(super) const WEB: &str = "web";
 /// An application with users of its own, once the operator has added it.
 pub(super) const SHOP: &str = "shop";
 pub(super) const BY: &str = "simulator";
+/// Users with this number or a higher one get rotating sessions.
+pub(super) const FIRST_ROTATING_USER: u64 = 1_000;
 
 pub(super) fn provider() -> Provider {
     Provider {
@@ -44,6 +46,7 @@ pub(super) fn provider() -> Provider {
         signals: None,
         created_by: BY.to_owned(),
         urls: ProviderUrls::default(),
+        max_session_lifetime_ms: None,
     }
 }
 
@@ -129,7 +132,7 @@ async fn confirm(node: &Node, write: CallNumber, done: &Done) -> Option<()> {
     Some(())
 }
 
-fn response(result: &Result<Done, ProposeError>) -> Response {
+pub(super) fn response(result: &Result<Done, ProposeError>) -> Response {
     let Done { index, outcome, .. } = match result {
         Ok(done) => done,
         Err(ProposeError::NotDone(_)) => return Response::Unavailable,
@@ -221,6 +224,7 @@ fn start(call: CallNumber, new: NewSession) -> Start {
             is_of_any_application: true,
         }),
         link,
+        rotation: new.user >= Some(FIRST_ROTATING_USER),
     }
 }
 
@@ -300,7 +304,7 @@ fn user_id(user: u64) -> String {
     format!("user-{user}")
 }
 
-fn token_hash(session: CallNumber) -> TokenHash {
+pub(super) fn token_hash(session: CallNumber) -> TokenHash {
     let mut hash = [0; 32];
     hash[..16].copy_from_slice(&session_id(session).0);
     TokenHash(hash)
