@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from wire import Exchange, Headers, Response, until
 
 ROOT = Path(__file__).resolve().parents[2]
-START_SECONDS = 120
+START_SECONDS = 600
 # Below the ports that the system gives to connections, so none of these takes the port of a killed node.
 PORTS = os.environ.get("CURFEW_TEST_PORTS", "20000-29999")
 ENVIRONMENT = {

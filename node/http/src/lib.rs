@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 mod error_response;
-mod findings;
 mod format;
 mod listeners;
 #[expect(missing_docs, reason = "see `types`")]

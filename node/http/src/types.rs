@@ -5,8 +5,6 @@
 //! or have `#[serde(default)]`, plus `#[schemars(!default)]` if the node always sends it. Earlier
 //! releases reject unknown request fields, so a new request field must be an `Option` too.
 
-pub use crate::findings::check::{Check, Finding, Level};
-pub use crate::findings::words::shell_word;
 pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};
 pub use crate::request::freshness::Consistency;
 pub use crate::request::position::WritePosition;
@@ -61,5 +59,7 @@ pub use crate::routes::sessions::read::SessionPage;
 pub use crate::routes::sessions::shape::{RevokedShape, SessionAnswer};
 pub use crate::routes::sessions::store_report::StoreReport;
 pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationShape};
+pub use curfew_findings::check::{Check, Finding, Level};
+pub use curfew_findings::words::shell_word;
 pub use curfew_service::error::document::ProblemDocument;
 pub use curfew_service::json::{DateTime, Nothing};

@@ -23,6 +23,7 @@ const CRATES: &[&str] = &[
     "service/src",
     "connection/src",
     "redis/src",
+    "findings/src",
     "http/src",
     "server/src",
     "src",

@@ -5,13 +5,13 @@
 use super::admin::applications::SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
-use crate::findings::application::{LogoutEvidence, without_stored_sessions};
-use crate::findings::check::{Check, Finding, Level};
-use crate::findings::production::Production;
-use crate::findings::{logouts, refusals};
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
+use curfew_findings::application::{LogoutEvidence, without_stored_sessions};
+use curfew_findings::check::{Check, Finding, Level};
+use curfew_findings::production::Production;
+use curfew_findings::{logouts, refusals};
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{ClusterId, NodeId, RefusalKind, Timestamp};
 use curfew_service::caller::Caller;

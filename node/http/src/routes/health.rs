@@ -1,13 +1,13 @@
 //! Liveness, readiness, and metrics routes.
 
-use crate::findings::certificates::why_unusable;
-use crate::findings::cluster::CheckedCluster;
-use crate::findings::logouts::CheckedLogouts;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
+use curfew_findings::certificates::why_unusable;
+use curfew_findings::cluster::CheckedCluster;
+use curfew_findings::logouts::CheckedLogouts;
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS};
 use curfew_service::error::Problem;

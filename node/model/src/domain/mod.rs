@@ -50,7 +50,7 @@ pub use keys::keyring::{
 };
 pub use own_key::{
     DropReason, ImportOrigin, KeyNotes, SESSION_KEY_MAX_BYTES, SUGGESTED_QUARANTINE_MS,
-    SessionFields, SessionWriter, StoredSessionKey,
+    SessionFields, SessionWriter, StoredSessionKey, has_condition,
 };
 pub use plain::{PLAIN_QUOTA_DEFAULT_BYTES, PlainContent, PlainKeys, exact_integer, plain_slot};
 pub use provider::{

@@ -81,6 +81,12 @@ pub struct SessionFields {
     pub address: Vec<String>,
 }
 
+/// Whether any of these paths has a condition, as in `currentUser if loginOk`.
+#[must_use]
+pub fn has_condition(paths: &[String]) -> bool {
+    paths.iter().any(|path| path.contains(" if "))
+}
+
 /// Where an imported value comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ImportOrigin {

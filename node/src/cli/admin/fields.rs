@@ -68,6 +68,7 @@ pub(crate) fn run(
     if !changes
         && !shape.names.is_empty()
         && shape.stored.with_user == 0
+        && !shape.stored.has_visible_users
         && shape.proposed.user.is_empty()
     {
         console.print(&format!(
@@ -209,7 +210,8 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
         ("address", &shape.address, proposed.address.as_slice()),
     ];
     let needed = proposed.into_iter().filter(|(flag, set, paths)| {
-        let finds_nobody = *flag == "user" && shape.stored.with_user == 0;
+        let finds_nobody =
+            *flag == "user" && shape.stored.with_user == 0 && !shape.stored.has_visible_users;
         set.is_empty() || finds_nobody && paths.iter().any(|it| !set.contains(it))
     });
     let flags = needed.flat_map(|(flag, _, paths)| {

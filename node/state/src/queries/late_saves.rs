@@ -9,7 +9,7 @@ use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL, QUARANTINE_LEVEL
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
     Cause, DropReason, Ending, KeyNotes, Session, SessionStatus, SessionWriter, StoredSessionKey,
-    Timestamp, TokenHash,
+    Timestamp, TokenHash, has_condition,
 };
 use std::sync::Arc;
 
@@ -72,7 +72,11 @@ impl State {
             return None;
         }
         let has_quarantine = self.quarantine_ms(&ended.client_id) > 0;
-        if has_quarantine && !is_exempt_from_quarantine(ended, put, has_read) {
+        // Some PHP applications remove and restore the user within one request. A path with a condition
+        // states exactly when the user is logged in, so a removal is then a real logout.
+        let store = self.store_of(&ended.client_id);
+        let may_restore = has_read && !store.is_some_and(|store| has_condition(&store.fields.user));
+        if has_quarantine && !is_exempt_from_quarantine(ended, put, may_restore) {
             return (!key.notes.was_reopened).then_some(DropReason::Quarantine(()));
         }
         // Without a quarantine, only a PHP request's own read counts.
@@ -145,20 +149,19 @@ impl State {
 }
 
 /// Whether any read after the ending is enough to let this save through.
-fn is_exempt_from_quarantine(ended: &Session, put: &StoreSession, has_read: bool) -> bool {
+fn is_exempt_from_quarantine(ended: &Session, put: &StoreSession, may_restore: bool) -> bool {
     let digest = put.facts.value_digest;
     // The login form may be saving a new CSRF token.
     let is_new_anonymous_value = ended.user_id.is_none()
         && (digest.is_none() || digest != own_key(ended).notes.value_digest);
     is_new_anonymous_value
         || ended.ended.as_ref().is_some_and(|ending| {
-            // Some PHP applications remove and restore the user within one request.
-            matches!(ending.cause, Cause::Expired(_)) || has_read && is_replacement(ending)
+            matches!(ending.cause, Cause::Expired(_)) || may_restore && is_replacement(ending)
         })
 }
 
 /// Whether a save ended the login, leaving its key in use.
-pub(crate) fn is_replacement(ending: &Ending) -> bool {
+fn is_replacement(ending: &Ending) -> bool {
     matches!(&ending.cause, Cause::Revoked(revoked) if revoked.reason.as_deref() == Some(REPLACED))
 }
 

@@ -226,10 +226,7 @@ impl Generator<'_> {
     }
 
     fn refresh(&self) -> Option<Refresh> {
-        let rotating = self
-            .active()
-            .into_iter()
-            .filter(|session| session.rotation.is_some());
+        let rotating = self.active().filter(|session| session.rotation.is_some());
         let nonce = || TokenHash([self.one_of([0, 1, 2]); 32]);
         let token = HashedRefreshToken {
             secret: self.pick(rotating)?.token,

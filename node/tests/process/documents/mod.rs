@@ -172,6 +172,27 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "[outbound]",
         "it needs a CA of your own",
     ),
+    (
+        "docs/use/single-page-apps.md",
+        "npm ",
+        "it installs packages",
+    ),
+    (
+        "docs/use/single-page-apps.md",
+        "node --env-file",
+        "clients/node/test/web/rotation.test.ts runs the example",
+    ),
+    ("docs/use/java.md", "mvn ", "it needs Maven"),
+    (
+        "docs/use/java.md",
+        ". ./shop.env",
+        "clients/suite/java_manual.py runs the service",
+    ),
+    (
+        "docs/use/java.md",
+        "127.0.0.1:8080",
+        "clients/suite/java_manual.py runs the service",
+    ),
     ("docs/use/node.md", "npm ", "it installs packages"),
     (
         "docs/use/node.md",
@@ -220,6 +241,16 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ("docs/use/verifiers.md", "clients/python/tests/web/page.py"),
     ("docs/use/node.md", "clients/node/test/web/support/page.ts"),
     ("docs/use/python.md", "clients/python/tests/web/page.py"),
+    (
+        "docs/use/single-page-apps.md",
+        "clients/node/test/web/support/single-page-app.ts",
+    ),
+    (
+        "docs/use/single-page-apps.md",
+        "clients/python/tests/web/page.py",
+    ),
+    ("docs/use/go.md", "clients/suite/go_manual.py"),
+    ("docs/use/java.md", "clients/suite/java_manual.py"),
     ("docs/use/aspnet.md", "clients/suite/aspnet.py"),
     ("docs/use/spring.md", "clients/suite/spring.py"),
     ("docs/use/http.md", "cluster-tests/interop/src/languages.rs"),

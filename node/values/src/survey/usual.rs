@@ -139,7 +139,7 @@ fn after_one<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t 
     list.split(' ').filter_map(|word| text.strip_prefix(word))
 }
 
-/// The text itself, and its remainder after each further listed word.
+/// The text itself, and its remainder after each additional listed word.
 fn after_any<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t str> {
     successors(Some(text), move |rest| {
         after_one(list, rest).min_by_key(|rest| rest.len())

@@ -79,7 +79,7 @@ export class SessionChecker {
     return this.#jwts.get(key) === present.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
   }
 
-  /** Exchanges a refresh token. The result is never cached or shared, because a thief and the owner must get different successors. */
+  /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
   async refresh(token: string): Promise<Refreshed> {
     const { session, session_jwt, refresh_token } = await this.#client.refresh({ refresh_token: token });
     const active = this.#requireCurrent(session_jwt);

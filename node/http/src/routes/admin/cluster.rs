@@ -1,7 +1,6 @@
 //! Operator routes for the cluster's status, membership, and leadership, and for the session actor
 //! counters.
 
-use crate::findings::check::Finding;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::freshness::strict_if_asked;
 use crate::request::handler::{Unwritten, WriteRequest};
@@ -13,6 +12,7 @@ use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role,
 };
 use curfew_crypto::secret::hex;
+use curfew_findings::check::Finding;
 use curfew_model::as_text::AsText;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp, Validity};
 use curfew_service::error::{Kind, Problem, problems};

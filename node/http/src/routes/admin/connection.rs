@@ -1,10 +1,10 @@
 //! Builds the environment variables that an application needs to connect to the cluster. The CLI
 //! and the console only display them.
 
-use crate::findings::logouts::only_node_at;
 use crate::request::context::ApiContext;
 use crate::routes::ca::trusted_pem;
 use curfew_consensus::raft::{Encryption, Endpoint, MemberEndpoints, is_loopback};
+use curfew_findings::logouts::only_node_at;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

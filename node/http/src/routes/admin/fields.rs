@@ -1,16 +1,16 @@
 //! Reports the keys and fields in an application's stored sessions. Also configures which fields
 //! identify the user and the device, and which keys are non-session keys.
 
-use crate::findings::application::LogoutEvidence;
-use crate::findings::logouts::linking_command;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
+use curfew_findings::application::LogoutEvidence;
+use curfew_findings::logouts::linking_command;
 use curfew_model::codec::QUARANTINE_LEVEL;
 use curfew_model::command::{Command, SetFields, SetKeyRules};
-use curfew_model::domain::{PlainKeys, SUGGESTED_QUARANTINE_MS};
+use curfew_model::domain::{PlainKeys, SUGGESTED_QUARANTINE_MS, has_condition};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
@@ -263,13 +263,7 @@ impl WriteRequest for ChangeFields {
                 .await?;
         }
         // An earlier release would find no user at these paths.
-        if self
-            .set
-            .user
-            .iter()
-            .flatten()
-            .any(|path| path.contains(" if "))
-        {
+        if self.set.user.as_deref().is_some_and(has_condition) {
             service
                 .need_level(QUARANTINE_LEVEL, "a path with a condition")
                 .await?;

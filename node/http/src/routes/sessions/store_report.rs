@@ -1,8 +1,8 @@
 //! Reports on an application's stored sessions and suggests fixes for any problems.
 
-use crate::findings::application::{LogoutEvidence, fields_command};
-use crate::findings::check::{Check, Finding};
-use crate::findings::words::shell_word;
+use curfew_findings::application::{LogoutEvidence, fields_command};
+use curfew_findings::check::{Check, Finding};
+use curfew_findings::words::shell_word;
 use curfew_model::domain::StoredLifetime;
 use curfew_state::{State, StoredCounts};
 use schemars::JsonSchema;
@@ -45,7 +45,7 @@ pub struct StoreReport {
     /// Any problems, with their fixes.
     pub warnings: Vec<String>,
     /// Whether a user has been identified recently, even if nobody is logged in now.
-    #[serde(skip)]
+    #[serde(default)]
     pub has_visible_users: bool,
 }
 

@@ -250,3 +250,17 @@ fn deleted_login_does_not_hide_a_logout_that_kept_its_key() {
     world.delete_key(1);
     assert_eq!(world.behavior().logout_keeps_key, Some(true));
 }
+
+#[test]
+fn php_user_with_a_condition_cannot_be_restored_during_the_quarantine() {
+    let mut world = World::with_quarantine();
+    world.run(Command::SetFields(SetFields {
+        application: "shop".to_owned(),
+        user: Some(vec!["currentUser if loginOk".to_owned()]),
+        browser: None,
+        address: None,
+        keys: SetKeyRules::default(),
+    }));
+    let results = ["ann", "", "ann"].map(|user| world.read_and_save(PHP, user));
+    assert_eq!(results, ["stored", "stored", "quarantine"]);
+}

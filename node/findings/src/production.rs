@@ -11,17 +11,17 @@ const INDEX_BYTES: u64 = 400;
 /// The share of the memory that a proposed limit uses. The rest is for the system, and for larger sessions.
 const PROPOSED_PERCENT: u64 = 80;
 
-pub(crate) struct Production<'a> {
-    pub(crate) members: &'a [MemberStatus],
-    pub(crate) sessions_max: u64,
+pub struct Production<'a> {
+    pub members: &'a [MemberStatus],
+    pub sessions_max: u64,
     /// How many bytes the sessions would have at a limit.
-    pub(crate) session_bytes: &'a dyn Fn(u64) -> u64,
+    pub session_bytes: &'a dyn Fn(u64) -> u64,
 }
 
 impl Production<'_> {
     /// Returns the findings in the order in which to fix them. The root key comes last because
     /// commands need `--key-file` once it has been removed.
-    pub(crate) fn lacks(&self) -> Vec<Finding> {
+    pub fn lacks(&self) -> Vec<Finding> {
         let found = [
             self.service(),
             self.backup(),
@@ -32,7 +32,7 @@ impl Production<'_> {
     }
 
     /// The finding for a cluster that lacks nothing, if all members have said so.
-    pub(crate) fn ready(&self) -> Option<Finding> {
+    pub fn ready(&self) -> Option<Finding> {
         let title = "The cluster is ready for production: it has three voters, supervised nodes, enough memory, and a verified backup that preserves sessions";
         (self.provisions().count() == self.members.len())
             .then(|| Check::ProductionReady.found(title, ""))

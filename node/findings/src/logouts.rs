@@ -18,18 +18,18 @@ const REPORTED_MS: u64 = 24 * 3_600_000;
 const STAYS_IN: &str = "A user who logs out at the provider may stay logged in.";
 
 /// What the checks of providers and webhooks look at.
-pub(crate) struct CheckedLogouts<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) members: &'a [MemberStatus],
-    pub(crate) now: Timestamp,
+pub struct CheckedLogouts<'a> {
+    pub state: &'a State,
+    pub members: &'a [MemberStatus],
+    pub now: Timestamp,
     /// Whether the caller may see all providers and webhooks, and their errors.
-    pub(crate) has_details: bool,
+    pub has_details: bool,
     /// The application whose providers a caller without details sees.
-    pub(crate) application: Option<&'a str>,
+    pub application: Option<&'a str>,
 }
 
 impl CheckedLogouts<'_> {
-    pub(crate) fn troubles(&self) -> Vec<Finding> {
+    pub fn troubles(&self) -> Vec<Finding> {
         let is_shown = |it: &str| self.has_details || self.application == Some(it);
         let providers = self.state.providers().map(|it| &**it);
         let providers: Vec<_> =
@@ -195,7 +195,7 @@ impl CheckedLogouts<'_> {
 }
 
 /// The one member that has the host and the port of a URL. Behind a balancer, several have them, or none.
-pub(crate) fn only_node_at<'a>(
+pub fn only_node_at<'a>(
     url: &str,
     members: impl Iterator<Item = (NodeId, &'a str)>,
 ) -> Option<NodeId> {
@@ -221,7 +221,7 @@ fn authority(url: &str) -> Option<String> {
 }
 
 /// Shows when a provider's logouts last worked. Other findings cover a provider that has sent none.
-pub(crate) fn last_logouts(added: &AddedProvider) -> Option<Finding> {
+pub fn last_logouts(added: &AddedProvider) -> Option<Finding> {
     let received_at = added
         .received_at
         .max(added.logout_at)
@@ -252,7 +252,7 @@ fn signals_stopped(added: &AddedProvider) -> Option<Finding> {
 
 /// The command that links these tokens. For an existing provider, it contains a placeholder for the
 /// provider's current options.
-pub(crate) fn linking_command(state: &State, application: &str, token: &UnlinkedToken) -> String {
+pub fn linking_command(state: &State, application: &str, token: &UnlinkedToken) -> String {
     let UnlinkedToken {
         issuer,
         client_id,
@@ -277,7 +277,7 @@ pub(crate) fn linking_command(state: &State, application: &str, token: &Unlinked
     }
 }
 
-pub(crate) fn token_unlinked(state: &State, application: &str, token: &UnlinkedToken) -> Finding {
+pub fn token_unlinked(state: &State, application: &str, token: &UnlinkedToken) -> Finding {
     let title = format!(
         "{application}: logins contain an ID token from {} that isn't linked to any provider",
         token.issuer

@@ -11,7 +11,7 @@ use std::time::Duration;
 const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`";
 
 /// An application's late-save settings, and what it has been seen to do.
-pub(crate) struct LogoutEvidence<'a> {
+pub struct LogoutEvidence<'a> {
     name: &'a str,
     store: Arc<ApplicationStore>,
     counts: StoredCounts,
@@ -19,7 +19,7 @@ pub(crate) struct LogoutEvidence<'a> {
 }
 
 impl<'a> LogoutEvidence<'a> {
-    pub(crate) fn new(state: &State, name: &'a str) -> Self {
+    pub fn new(state: &State, name: &'a str) -> Self {
         Self {
             name,
             store: state.store_of(name).cloned().unwrap_or_default(),
@@ -39,7 +39,7 @@ impl<'a> LogoutEvidence<'a> {
             .map_or(is_observed, |is_new| !is_new)
     }
 
-    pub(crate) fn needs_quarantine(&self) -> bool {
+    pub fn needs_quarantine(&self) -> bool {
         self.has_users && self.reuses_keys() && self.store.quarantine_ms == 0
     }
 
@@ -51,14 +51,14 @@ impl<'a> LogoutEvidence<'a> {
             && behavior.logout_keeps_key != Some(true)
     }
 
-    pub(crate) fn suggests_new_key_at_login(&self) -> bool {
+    pub fn suggests_new_key_at_login(&self) -> bool {
         self.may_issue_new_keys()
             && self.counts.with_reusable_key > 0
             && self.counts.with_new_key == self.counts.with_reusable_key
     }
 
     /// Returns `None` if no user is visible, which another finding reports.
-    pub(crate) fn verdict(&self) -> Option<Finding> {
+    pub fn verdict(&self) -> Option<Finding> {
         let name = self.name;
         let (check, title, effect, fix) = if let Some(fix) = self.fix_for_returned() {
             let delay = self
@@ -74,7 +74,7 @@ impl<'a> LogoutEvidence<'a> {
                 ),
                 match self.counts.remembered {
                     0 => {
-                        "An old cookie works again. Either the user logged in again under the same session ID, or a late save restored the login."
+                        "The old session ID is logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
                     }
                     _ => "A remember-me cookie logged a revoked user back in.",
                 },
@@ -128,12 +128,13 @@ impl<'a> LogoutEvidence<'a> {
         });
         Check::LogoutSafe
             .found(format!("{}: {claim}", self.name), "")
+.step("This doesn't cover a separate remember-me cookie. To check for one, revoke a test user and reload the page.")
             .steps(self.dropped())
             .steps(stricter)
     }
 
     /// The next step if active logins have reappeared. Each step is suggested only until it is taken.
-    pub(crate) fn fix_for_returned(&self) -> Option<String> {
+    pub fn fix_for_returned(&self) -> Option<String> {
         const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned";
         let is_protected =
             self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
@@ -155,7 +156,7 @@ impl<'a> LogoutEvidence<'a> {
                 "Make sure that every login gets a new session ID, even in a browser that has an old cookie, and then run `{command}`. That option locks out any browser that keeps its ID"
             )
         } else {
-            "If requests can take that long, raise `--quarantine`. Otherwise, this was a real login: change the application to issue a new session ID at each login, so that old cookies stay invalid".to_owned()
+            "If requests can take that long, raise `--quarantine`. Otherwise, change the application: turn off remember-me cookies, and issue a new session ID at each login, so that old cookies stay invalid".to_owned()
         };
         Some(format!("{fix}. Then {REVOKE}"))
     }
@@ -195,7 +196,7 @@ impl<'a> LogoutEvidence<'a> {
 
 /// The verdict for an application that has never stored a session through the Redis-compatible
 /// endpoint.
-pub(crate) fn without_stored_sessions(state: &State, name: &str) -> Finding {
+pub fn without_stored_sessions(state: &State, name: &str) -> Finding {
     if state.records_of_application(name).sessions > 0 {
         let title = format!(
             "{name}: Curfew has its sessions, and none of them uses the Redis-compatible endpoint"
@@ -210,7 +211,7 @@ pub(crate) fn without_stored_sessions(state: &State, name: &str) -> Finding {
         .step("Log in once, and run this command again. If this finding remains, configure the application's session store. For example, Spring Boot 4 keeps sessions in memory unless it depends on `spring-boot-starter-session-data-redis`.")
 }
 
-pub(crate) fn fields_command(application: &str, flags: &str) -> String {
+pub fn fields_command(application: &str, flags: &str) -> String {
     format!(
         "curfew applications fields {} {flags}",
         shell_word(application)

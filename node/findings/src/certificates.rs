@@ -39,7 +39,7 @@ fn doubt(validity: Option<Validity>, now: Timestamp) -> Option<Doubt> {
 
 /// Why a node with these certificates is not ready; `None` if none for applications is missing or has
 /// expired.
-pub(crate) fn why_unusable(
+pub fn why_unusable(
     certificates: &BTreeMap<String, Option<Validity>>,
     now: Timestamp,
 ) -> Option<String> {

@@ -8,7 +8,7 @@ use curfew_model::domain::{RefusalKind, RefusedCommands};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The recent rejections on all members that respond.
-pub(crate) fn rejected(members: &[MemberStatus]) -> impl Iterator<Item = &RefusedCommands> {
+pub fn rejected(members: &[MemberStatus]) -> impl Iterator<Item = &RefusedCommands> {
     let healths = members.iter().filter_map(|member| member.health.as_ref());
     healths.flat_map(|health| &health.refused)
 }
@@ -76,7 +76,7 @@ fn finding(group: &[&RefusedCommands]) -> Option<Finding> {
     Some(finding.in_short("Redis commands are rejected").step(remedy))
 }
 
-pub(crate) fn copied_sessions(application: &str, title: String) -> Finding {
+pub fn copied_sessions(application: &str, title: String) -> Finding {
     Check::SessionsCopied
         .found(title, "With the `cached_db` engine, Django serves a revoked session from its database, so the user stays logged in.")
         .in_short("Sessions outlive revocations")

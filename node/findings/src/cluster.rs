@@ -15,30 +15,30 @@ const RESTORE_LOSS_MAX_MS: u64 = 60_000;
 const ONE_ADDRESS: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
 /// What the checks of a cluster look at.
-pub(crate) struct CheckedCluster<'a> {
-    pub(crate) status: &'a ClusterStatus,
+pub struct CheckedCluster<'a> {
+    pub status: &'a ClusterStatus,
     /// Why this node has stopped serving. It then knows nothing about the members.
-    pub(crate) stopped: Option<&'a str>,
+    pub stopped: Option<&'a str>,
     /// This node's description of another cluster that it has seen.
-    pub(crate) other_cluster: Option<String>,
-    pub(crate) timing: NodeTiming,
-    pub(crate) now: Timestamp,
+    pub other_cluster: Option<String>,
+    pub timing: NodeTiming,
+    pub now: Timestamp,
     /// Whether findings may include peer addresses and the messages reported by members, which
     /// mention files and cluster secrets.
-    pub(crate) has_details: bool,
+    pub has_details: bool,
     /// The application whose refusals a caller without details sees.
-    pub(crate) application: Option<&'a str>,
+    pub application: Option<&'a str>,
     /// The findings about providers and webhooks.
-    pub(crate) logouts: Vec<Finding>,
+    pub logouts: Vec<Finding>,
     /// Whether an application keeps sessions by the Redis protocol.
-    pub(crate) has_stored_sessions: bool,
+    pub has_stored_sessions: bool,
     /// How many more logins fit below `sessions_max`, if they are few.
-    pub(crate) last_places_for_logins: Option<u64>,
+    pub last_places_for_logins: Option<u64>,
 }
 
 impl CheckedCluster<'_> {
     /// What is wrong, the worst first; or else the one finding `healthy`.
-    pub(crate) fn verdict(&self) -> Vec<Finding> {
+    pub fn verdict(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() {
             return vec![self.not_formed()];
         }
@@ -82,7 +82,7 @@ impl CheckedCluster<'_> {
     }
 
     /// What production needs. A cluster for a trial is healthy without it.
-    pub(crate) fn provisions(&self) -> Vec<Finding> {
+    pub fn provisions(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() || self.stopped.is_some() {
             return Vec::new();
         }

@@ -4,14 +4,20 @@
 //! without reading a clock or contacting a node. `curfew doctor` adds findings about the machine
 //! that it runs on.
 
-pub(crate) mod application;
+#![forbid(unsafe_code)]
+#![expect(
+    missing_docs,
+    reason = "only the node uses this crate; a comment must say more than the name"
+)]
+
+pub mod application;
 mod backups;
-pub(crate) mod certificates;
-pub(crate) mod check;
-pub(crate) mod cluster;
-pub(crate) mod logouts;
-pub(crate) mod production;
-pub(crate) mod refusals;
+pub mod certificates;
+pub mod check;
+pub mod cluster;
+pub mod logouts;
+pub mod production;
+pub mod refusals;
 #[cfg(test)]
 mod tests;
-pub(crate) mod words;
+pub mod words;
