@@ -361,6 +361,11 @@ export interface components {
             /** @description The numbers of the Redis databases that the sessions were written to. */
             databases: number[];
             /**
+             * @description Whether a user has been identified recently, even if nobody is logged in now.
+             * @default false
+             */
+            has_visible_users: boolean;
+            /**
              * Format: uint64
              * @description The number of non-session keys that the application has.
              */

@@ -362,6 +362,8 @@ class StoreReport(TypedDict):
     """The number of sessions whose TTL is shorter than the application requested."""
     databases: list[int]
     """The numbers of the Redis databases that the sessions were written to."""
+    has_visible_users: bool
+    """Whether a user has been identified recently, even if nobody is logged in now."""
     plain_values: int
     """The number of non-session keys that the application has."""
     reading_again: bool

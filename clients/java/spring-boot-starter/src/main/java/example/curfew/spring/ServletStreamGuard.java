@@ -49,7 +49,15 @@ final class ServletStreamGuard implements AsyncListener {
                 scheduleCompletion();
                 throw new IOException("the stream is closed, or its JWT is no longer valid");
             }
-            write.run();
+            try {
+                write.run();
+            } catch (IOException | RuntimeException error) {
+                // If the client disconnects early, Tomcat can recycle the request without calling onComplete.
+                if (streaming) {
+                    finish();
+                }
+                throw error;
+            }
         } finally {
             lock.unlock();
         }
@@ -90,7 +98,7 @@ final class ServletStreamGuard implements AsyncListener {
 
     @Override
     public void onError(AsyncEvent event) {
-        // onComplete follows.
+        finish();
     }
 
     /** Starts the watch on first use, so that ordinary requests don't need one. */
