@@ -124,7 +124,7 @@ impl<'a> LogoutEvidence<'a> {
             "revocations hold against requests in flight; to check the application's own logout, log out once and run this command again".to_owned()
         };
         let stricter = self.suggests_new_key_at_login().then(|| {
-            "Every login so far had a new session ID. If that is always true, `--new-key-at-login` blocks slower requests too.".to_owned()
+            "Every login so far had a new session ID. If a browser also gets a new ID when it logs in after a revocation, `--new-key-at-login` blocks slower requests too. If it keeps its ID, that option locks it out.".to_owned()
         });
         Check::LogoutSafe
             .found(format!("{}: {claim}", self.name), "")
@@ -135,7 +135,7 @@ impl<'a> LogoutEvidence<'a> {
 
     /// The next step if active logins have reappeared. Each step is suggested only until it is taken.
     pub fn fix_for_returned(&self) -> Option<String> {
-        const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned";
+        const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins";
         let is_protected =
             self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
         let fix = if self.counts.returned == 0 {

@@ -48,7 +48,7 @@ fn finding(group: &[&RefusedCommands]) -> Option<Finding> {
         RefusalKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error, or free up space if the disk is full.".to_owned()),
         RefusalKind::OldKey => (
             "that saved a login under the key of an ended session",
-            format!("If the application keeps the same session ID at login, these users either can't log in or stay logged in without a session that can be revoked. Run `curfew applications fields {name} --new-key-at-login=false {}`.", quarantine_flag()),
+            format!("Check that a revoked user can log in again in the same browser and gets a new session ID. If so, these were late saves, and this finding clears within a day. Otherwise, users are locked out or can't be revoked: run `curfew applications fields {name} --new-key-at-login=false {}`.", quarantine_flag()),
         ),
         RefusalKind::Copy => {
             let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);

@@ -124,7 +124,10 @@ format!("{} started under the key of a revoked login of the same user, or from a
         } else {
             (
                 Check::StoredSessionsDoubtful,
-                "Some sessions may end early or survive a logout.",
+                match self.unreadable {
+                    0 => "Some sessions may end early.",
+                    _ => "Some sessions may end early or survive a logout.",
+                },
             )
         };
         let steps = steps.iter().map(|step| format!("{step}."));
