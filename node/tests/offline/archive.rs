@@ -8,7 +8,8 @@ use curfew_archive::{
 };
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens::first_keyring;
-use curfew_model::domain::{AuditRecord, ClusterId, Policy, SecretHash, Timestamp};
+use curfew_model::codec;
+use curfew_model::domain::{AuditRecord, ClusterId, Policy, SecretHash, Session, Timestamp};
 use curfew_state::{ChangeTracker, NewCluster, OldSessions, State, StateWriter};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -343,6 +344,7 @@ fn assert_restore_keeps_the_rest(mut state: State) {
     const CHANGED_TAGS: [u8; 18] = [
         1, 3, 4, 6, 8, 9, 10, 11, 13, 15, 18, 19, 22, 26, 28, 33, 34, 36,
     ];
+    const SESSION_TAG: u8 = 5;
     let kept = |state: &State| {
         let rows: Vec<_> = state
             .rows()
@@ -354,7 +356,14 @@ fn assert_restore_keeps_the_rest(mut state: State) {
             state.permanent_plain_values().unwrap_or(0),
         )
     };
-    let (before, now) = (kept(&state), state.last_at());
+    let (mut before, now) = (kept(&state), state.last_at());
+    for (_, row) in before.0.iter_mut().filter(|(key, _)| key[0] == SESSION_TAG) {
+        let mut session: Session = codec::decode(row).expect("a session");
+        if let (Some(rotation), None) = (&mut session.rotation, &session.ended) {
+            rotation.anchor = None;
+            *row = codec::encode(&session);
+        }
+    }
     let keyring = first_keyring(&secrets(&[1]), now, &Policy::default(), [[1; 12], [2; 12]]);
     state
         .restore(new_cluster(

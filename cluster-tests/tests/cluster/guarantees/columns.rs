@@ -55,8 +55,6 @@ const NO_WAY_IN: &[&str] = &[
     "RouteAccess::Open",
     "RouteAccess::Metrics",
     "RouteAccess::AnyKey",
-    "findings/logouts.rs",
-    "findings/production.rs",
     "routes/checkup.rs",
     "routes/health.rs",
     "routes/openapi/",

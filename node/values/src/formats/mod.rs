@@ -47,7 +47,7 @@ pub(crate) fn read<'a, 'n>(
 ) -> Option<(Format, Fields<'a, 'n>)> {
     let format = Format::detect(value);
     let fields = match format {
-        _ if cache::is_number(scan.key, value) => return cache::read(Value::Other, scan),
+        _ if cache::is_number(scan.key, value) => return read_scalar(Value::Other, scan),
         Format::CacheEntry | Format::Hash | Format::PickledText => None,
         Format::Gob => gob::read(value, scan),
         Format::Json => json::read(value, scan),
@@ -56,10 +56,19 @@ pub(crate) fn read<'a, 'n>(
         Format::Php | Format::PhpInText => return read_php(value, scan),
         Format::Pickle => match pickle::read(value, scan)? {
             (Value::Group(ROOT), fields) => Some(fields),
-            (other, _) => return cache::read(other, scan),
+            (other, _) => return read_scalar(other, scan),
         },
     };
     Some((format, fields?))
+}
+
+/// Reads a value that is not a dictionary: either JSON in a string, or a cache entry.
+fn read_scalar<'a, 'n>(root: Value<'a>, scan: &'n Scan<'n>) -> Option<(Format, Fields<'a, 'n>)> {
+    let text = root.stored_bytes().unwrap_or_default();
+    if text.starts_with(b"{\"") || text == b"{}" {
+        return Some((Format::PickledText, json::read(text, scan)?));
+    }
+    (!cache::may_be_login(scan.key, text)).then(|| (Format::CacheEntry, Fields::new(scan)))
 }
 
 /// Like [`read`], for a value that PHP wrote.
