@@ -67,6 +67,17 @@ impl Stage {
         response.body["key"].as_str().unwrap_or_default().to_owned()
     }
 
+    /// Stores a login for `shop`, without which `doctor` warns that the application has no sessions.
+    fn with_login(self) -> Self {
+        let value = r#"{"cookie":{"originalMaxAge":1,"path":"/"},"passport":{"user":7}}"#;
+        let session = json!({"key": STANDARD.encode("sess:ada"), "value": STANDARD.encode(value)});
+        self.post(
+            "sessions/import",
+            &json!({"application": "shop", "sessions": [session]}),
+        );
+        self
+    }
+
     /// Runs the command with the settings of `shop`, in a file with CRLF line ends, and more lines.
     fn output(&self, more: &str, flags: &[&str]) -> Output {
         let Self {
@@ -125,7 +136,7 @@ fn expect(code: i32, names: &str) -> Found {
 
 #[test]
 fn doctor_names_each_mistake_of_an_application() {
-    let stage = Stage::new();
+    let stage = Stage::new().with_login();
     let Stage {
         redis,
         sentinel,
@@ -213,6 +224,11 @@ fn doctor_names_each_mistake_of_an_application() {
         ("CURFEW_API_KEY=".to_owned(), 1, "setting_wrong"),
         ("CURFEW_AUDIENCE=".to_owned(), 1, "audience_wrong"),
         ("CURFEW_ISSUER=".to_owned(), 0, ""),
+        (
+            "CURFEW_ISSUER=https://other,http://127.0.0.1:7400".to_owned(),
+            0,
+            "",
+        ),
         ("REDIS_SENTINEL_NAME=".to_owned(), 1, "setting_wrong"),
         (
             "REDIS_SENTINEL_NAME=unlisted".to_owned(),
@@ -279,7 +295,7 @@ fn application_sees_only_its_own_sessions() {
     };
     store("blog");
     let output = stage.output("", &["--json"]);
-    assert_eq!(found(&output), expect(0, ""));
+    assert_eq!(found(&output), expect(0, "logins_missing"));
     assert!(!format!("{output:?}").contains("blog"), "{output:?}");
     store("shop");
     let of_each = "users_not_seen values_will_end";
@@ -310,7 +326,7 @@ fn application_sees_only_its_own_sessions() {
 #[test]
 fn application_is_warned_of_an_unreachable_issuer() {
     let issuer = format!("https://{}", free_address());
-    let stage = Stage::with(&[("CURFEW__CLUSTER__ISSUER", &issuer)]);
+    let stage = Stage::with(&[("CURFEW__CLUSTER__ISSUER", &issuer)]).with_login();
     assert_eq!(stage.doctor(""), expect(0, "address_fails"));
 }
 
@@ -381,7 +397,7 @@ fn sentinel_that_names_a_closed_port_is_found() {
             .1
             .contains(&"master_unreachable".to_owned())
     );
-    assert_eq!(Stage::new().doctor(""), expect(0, ""));
+    assert_eq!(Stage::new().with_login().doctor(""), expect(0, ""));
 }
 
 #[test]
