@@ -13,7 +13,7 @@ mod walk;
 mod words;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scope::Scope;
 pub use shapes::KeyShape;
@@ -164,15 +164,18 @@ impl Survey {
 
     fn count_fields(&mut self, sightings: walk::Sightings) {
         self.has_more_fields |= sightings.has_more;
+        // The name `a.b` and the nested names `a` and `b` have the same path, which counts only once.
+        let mut leaves = BTreeSet::new();
         for (path, sighting) in sightings.paths {
             if self.paths.len() >= COUNTED_PATHS_MAX && !self.paths.contains_key(&path) {
                 self.has_more_fields = true;
                 continue;
             }
+            let is_new_leaf = sighting.is_leaf && leaves.insert(path.join("."));
             let counts = self.paths.entry(path).or_default();
             counts.present += 1;
             counts.declared += u64::from(sighting.is_declared);
-            counts.leaf += u64::from(sighting.is_leaf);
+            counts.leaf += u64::from(is_new_leaf);
             counts.browser += u64::from(sighting.is_browser);
             counts.address += u64::from(sighting.is_address);
         }
