@@ -60,7 +60,7 @@ pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandid
             if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
                 return None;
             }
-            let is_placeholder = PLACEHOLDERS.contains(&&*id.to_lowercase());
+            let is_placeholder = is_placeholder(&id);
             let is_anonymous = *is_anonymous.get_or_insert(is_placeholder);
             let is_placeholder = is_placeholder || is_anonymous && rank.is_name;
             let flag = login_flag(names, seen);
@@ -73,6 +73,10 @@ pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandid
             })
         });
     candidates.collect()
+}
+
+pub(super) fn is_placeholder(id: &str) -> bool {
+    PLACEHOLDERS.contains(&&*id.to_lowercase())
 }
 
 /// Finds a login flag next to the user field or at the top level.

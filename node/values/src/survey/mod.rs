@@ -22,10 +22,11 @@ use shapes::{Sampled, Shape};
 use crate::formats::Format;
 use crate::names::is_framework_name;
 use crate::scan::Scan;
-use crate::{check_path, decode, inspect};
+use crate::{check_path, decode, inspect, text_at};
 
 const SHOWN_SHAPES_MAX: usize = 50;
 const COUNTED_PATHS_MAX: usize = 10_000;
+const KEPT_MAX_BYTES: usize = 4 << 20;
 const SHOWN_PATHS_MAX: usize = 200;
 const PROPOSED_PATHS_MAX: usize = 4;
 
@@ -44,6 +45,9 @@ pub fn id_token_paths(value: &[u8]) -> Vec<String> {
 /// Collects the names of the fields in the sessions of one application.
 #[derive(Default)]
 pub struct Survey {
+    /// The first keys and values, on which each proposed user path is tried.
+    kept: Vec<(Vec<u8>, Vec<u8>)>,
+    kept_bytes: usize,
     sampled: Vec<Sampled>,
     unreadable: u64,
     /// Each path is here with all of its beginnings.
@@ -102,6 +106,10 @@ struct FieldCounts {
 impl Survey {
     /// Counts one key, and the fields of its value.
     pub fn add(&mut self, key: &[u8], value: &[u8], has_lifetime: bool) {
+        self.kept_bytes += key.len() + value.len();
+        if self.kept_bytes <= KEPT_MAX_BYTES {
+            self.kept.push((key.to_vec(), value.to_vec()));
+        }
         let mut scan = Scan::all_fields();
         scan.key = key;
         let seen = decode(value, &scan, walk::walk).flatten();
@@ -152,7 +160,10 @@ impl Survey {
             unreadable: self.unreadable,
             fields,
             has_more_fields,
-            user_fields: users.take(PROPOSED_PATHS_MAX).collect(),
+            user_fields: users
+                .take(PROPOSED_PATHS_MAX)
+                .filter(|path| !self.finds_visitor(path))
+                .collect(),
             browser_field: self.most_frequent(|it| it.browser),
             address_field: self.most_frequent(|it| it.address),
             shapes: shapes[..shown].iter().map(Shape::counts).collect(),
@@ -160,6 +171,15 @@ impl Survey {
             plain_patterns: plain.patterns,
             plain_exceptions: plain.exceptions,
         }
+    }
+
+    /// A path with `*` can match other fields than the one that it was derived from.
+    fn finds_visitor(&self, path: &String) -> bool {
+        let mut ids = self
+            .kept
+            .iter()
+            .filter_map(|(key, value)| text_at(key, value, std::slice::from_ref(path)));
+        ids.any(|id| candidates::is_placeholder(&id))
     }
 
     fn count_fields(&mut self, sightings: walk::Sightings) {
