@@ -262,8 +262,8 @@ fn send_successor(plan: &Plan, request: &RefreshRequest, clients: &mut [Client],
     }
 }
 
-/// Checks an accepted refresh. Old tokens must rotate, and once a client has rotated twice since a
-/// theft, the other client must be rejected within `max_staleness`.
+/// Checks an accepted refresh. Old tokens must rotate. If a token was copied and either client has
+/// since rotated twice, the other client must be rejected within `max_staleness`.
 fn check_access(node: &Node, request: &RefreshRequest, client: &Client, has_successor: bool) {
     let RefreshRequest {
         session,
@@ -292,8 +292,8 @@ fn check_access(node: &Node, request: &RefreshRequest, client: &Client, has_succ
     );
 }
 
-/// Stops the clients of an ended session. A revocation for reuse requires either a theft or a request
-/// that took longer than [`REQUEST_MAX_MS`].
+/// Stops the clients of an ended session. A revocation for reuse is correct only if a token was
+/// copied or a request took longer than [`REQUEST_MAX_MS`].
 fn check_ending(node: &Node, session: CallNumber) -> Option<()> {
     let record = node.cluster.view().read().session(&session_id(session))?;
     let ending = record.ended.as_ref()?;
