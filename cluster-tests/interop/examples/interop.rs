@@ -11,7 +11,7 @@ fn main() -> ExitCode {
             ExampleResult::Failed(why) => format!("FAILED: {why}"),
             ExampleResult::Skipped(why) => format!("SKIPPED: {why}"),
         };
-        println!("{name:26}{said}");
+        println!("{name:26} {said}");
         has_run = true;
         has_failed |= match outcome {
             ExampleResult::Works => false,

@@ -14,6 +14,7 @@ mod sidecar;
 use cluster_tests::cluster::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use std::cell::LazyCell;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -37,21 +38,25 @@ pub fn run(only: Option<&str>, mut tell: impl FnMut(&str, &ExampleResult)) {
         |name: &str| only.is_none_or(|only| name.to_lowercase().contains(&only.to_lowercase()));
     let folder = tempfile::tempdir().expect("there is room for files");
     let cluster = TestCluster::formed_as(applications::cluster_plan("interop"));
-    let run_example = |(name, run): &(&'static str, ExampleRun)| {
-        let ran = is_wanted(name).then(|| run(&cluster, &folder.path().join(name)))?;
-        Some((*name, ran.err().unwrap_or(ExampleResult::Works)))
+    let run_example = |cluster: &TestCluster, name: &str, run: ExampleRun| {
+        let ran = run(cluster, &folder.path().join(name));
+        ran.err().unwrap_or(ExampleResult::Works)
     };
     let without_faults = languages::ALL
         .iter()
         .chain(proxies::ALL)
         .chain(sidecar::ALL);
-    for (name, result) in without_faults.filter_map(run_example) {
-        tell(name, &result);
+    for &(name, run) in without_faults.filter(|(name, _)| is_wanted(name)) {
+        tell(name, &run_example(&cluster, name, run));
     }
-    // These kill nodes, which would disturb the other examples. So they run last.
+    // These kill nodes, which would disturb the other examples, so they run afterward.
     applications::run_all(&cluster, folder.path(), is_wanted, &mut tell);
-    for (name, result) in balancer::ALL.iter().filter_map(run_example) {
-        tell(name, &result);
+    drop(cluster);
+    // The load balancer tests need a new cluster. The applications leave anonymous sessions behind,
+    // and a full cluster would evict those instead of rejecting logins.
+    let cluster = LazyCell::new(|| TestCluster::formed_as(applications::cluster_plan("balancer")));
+    for &(name, run) in balancer::ALL.iter().filter(|(name, _)| is_wanted(name)) {
+        tell(name, &run_example(&cluster, name, run));
     }
 }
 
