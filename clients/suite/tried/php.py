@@ -22,8 +22,7 @@ def behind_haproxy(site: Site) -> Store:
     port, key, file = next(site.ports), site.variables["CURFEW_API_KEY"], site.folder / "haproxy.cfg"
     tls = f"default-server ssl verify required ca-file {site.variables['CURFEW_CA_FILE']} check "
     text = (ROOT / "configs/haproxy-redis.cfg").read_text().replace("default-server check ", tls)
-    # On a busy machine, a debug build needs longer for the TLS handshake of a health check.
-    file.write_text(re.sub(r"\b(\d+ms|1s)\b", "2s", text))
+    file.write_text(text)
     nodes = {f"NODE_{number}": address for number, address in enumerate(site.redis_addresses, 1)}
     site.launch(["haproxy", "-f", file], {**nodes, "LISTEN": f"127.0.0.1:{port}", "CURFEW_API_KEY": key}, port)
 
