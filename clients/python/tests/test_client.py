@@ -4,6 +4,7 @@ import asyncio
 import os
 import time
 from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 import pytest
 from fake_node import FakeNode, problem
@@ -116,11 +117,17 @@ def test_other_routes_take_a_session_token(cluster: Cluster) -> None:
 
 def test_dead_node_costs_no_wait_and_comes_last() -> None:
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
-    with FakeNode(OK) as node, Client(nodes=[dead, node.url], api_key="k") as client:
-        begun = time.monotonic()
+    with (
+        FakeNode(OK) as node,
+        Client(nodes=[dead, node.url], api_key="k") as client,
+        patch.object(client._sender, "send", wraps=client._sender.send) as send,
+        patch("curfew.client.time", wraps=time) as clock,
+    ):
         for _ in range(20):
             client.get("ses_1")
-        assert time.monotonic() - begun < 1
+        clock.sleep.assert_not_called()
+        tried = [call.args[0].url.removesuffix("/v1/sessions/ses_1") for call in send.call_args_list]
+        assert tried == [dead] + [node.url] * 20
         assert client._nodes.order == (node.url, dead)
 
 

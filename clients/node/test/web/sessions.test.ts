@@ -6,6 +6,7 @@ import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Client } from "../../src/index.js";
+import { readJwt } from "../../src/web/identity/jwt.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 import { Cluster, noNode, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
@@ -49,20 +50,27 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     return browser;
   }
 
-  async function loginWithExpiredJwt(): Promise<Browser> {
-    // A JWT is valid for half of the idle timeout.
-    const browser = await login("ada", { idle_timeout_seconds: 6 });
+  /** A JWT is valid for at most half of the idle timeout. */
+  async function loginWithExpiredJwt(options: object = { idle_timeout_seconds: 6 }): Promise<Browser> {
+    const browser = await login("ada", options);
     action = (session) => session.jwt;
     const jwt = JSON.parse((await browser.get("/do")).text) as string;
     await until("the JWT is refused", () => isRefused(() => sessions.verifier.verify(jwt)));
     return browser;
   }
 
-  test("parallel requests renew an expired JWT once", async () => {
-    const browser = await loginWithExpiredJwt();
+  test("parallel requests renew an expired JWT once", async (t) => {
+    // Only the first JWT may expire. On a slow machine, a short-lived successor or a lapsed lease would cause another renewal.
+    t.mock.method(sessions.verifier, "verify", (jwt: string) => {
+      sessions.verifier.core.checkWithoutLease(jwt);
+      return readJwt(jwt);
+    });
+    await cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 10 });
+    const browser = await loginWithExpiredJwt({}).finally(() => cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 300 }));
     const before = gate.authenticated();
     const pages = await Promise.all(Array.from({ length: 20 }, () => browser.get("/account")));
     assert.deepEqual(new Set(pages.map(({ status }) => status)), new Set([200]));
+    assert.equal((await browser.get("/account")).status, 200);
     assert.equal(gate.authenticated() - before, 1);
   });
 
