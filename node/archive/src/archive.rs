@@ -8,6 +8,7 @@ use crate::layout::{ARCHIVE_DIRECTORY, ArchiveFile};
 use crate::rows::{ChangedRow, RowEncoder, read_row};
 use curfew_backup::{BackupError, BackupHeader, BackupKey, Content, Protection};
 use curfew_crypto::secret::{SecretRing, hex};
+use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
 use curfew_platform::random;
 use curfew_state::Lineage;
@@ -73,9 +74,12 @@ pub struct Head {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 enum Manifest {
-    /// Rows follow. The field name identifies the algorithm of the state digest.
+    /// Rows follow.
     Rows {
-        sha256: String,
+        #[serde(default)]
+        algorithm: DigestAlgorithm,
+        #[serde(alias = "sha256")]
+        digest: String,
     },
     Head(Head),
     Replaced {
@@ -89,8 +93,8 @@ type Decrypted = BufReader<Content<Box<dyn Read + Send>>>;
 pub(crate) struct RowReader {
     /// Every write that was acknowledged before this time is at or below the file's index.
     pub(crate) until: Timestamp,
-    /// The digest of the state at the file's index, in hexadecimal.
-    pub(crate) digest: String,
+    /// The algorithm and the hexadecimal digest of the state at the file's index.
+    pub(crate) digest: (DigestAlgorithm, String),
     pub(crate) protection: Protection,
     path: PathBuf,
     content: Decrypted,
@@ -242,12 +246,13 @@ impl Archive {
         &self,
         file: ArchiveFile,
         until: Timestamp,
-        digest: &[u8; 32],
+        (algorithm, digest): (DigestAlgorithm, [u8; 32]),
         rows: impl Iterator<Item = (Vec<u8>, Option<impl AsRef<[u8]>>)>,
     ) -> Result<(), ArchiveError> {
         let header = self.new_header(file.after, file.index, until);
         let manifest = Manifest::Rows {
-            sha256: hex(digest),
+            algorithm,
+            digest: hex(&digest),
         };
         self.write(&file.name(), &header, &manifest, RowEncoder::new(rows))
     }
@@ -257,9 +262,9 @@ impl Archive {
         let (header, manifest, content) = self.open(&name)?;
         let matches_name = (header.after, header.index) == (file.after.or(Some(0)), file.index);
         match manifest {
-            Manifest::Rows { sha256 } if matches_name => Ok(RowReader {
+            Manifest::Rows { algorithm, digest } if matches_name => Ok(RowReader {
                 until: header.at,
-                digest: sha256,
+                digest: (algorithm, digest),
                 protection: header.protection,
                 path: self.directory.join(name),
                 content,

@@ -226,8 +226,12 @@ impl Archiver {
                 after: Some(archived),
                 node,
             };
-            self.archive
-                .write_rows(file, until, &pending.digest, pending.rows())?;
+            self.archive.write_rows(
+                file,
+                until,
+                (pending.digest.algorithm(), pending.digest.to_bytes()),
+                pending.rows(),
+            )?;
             self.progress().advance(index, until);
         }
         Ok(Some((pending.index.max(archived), until)))
@@ -323,7 +327,8 @@ impl Archiver {
         let Some(until) = claim.filter(|_| Some(state.last_applied()) >= archived) else {
             return Ok(None);
         };
-        let (index, digest, frozen) = (state.last_applied(), state.digest(), state.frozen());
+        let (index, frozen) = (state.last_applied(), state.frozen());
+        let digest = (state.digest_algorithm(), state.digest());
         drop(state);
 
         let base = ArchiveFile {
@@ -338,7 +343,7 @@ impl Archiver {
         };
         if !existing.contains(&base) || verify().ok() != Some(self.archive.protection()) {
             let rows = frozen.rows().map(|(key, value)| (key, Some(value)));
-            let written = self.archive.write_rows(base, until, &digest, rows);
+            let written = self.archive.write_rows(base, until, digest, rows);
             if let Err(error) = written.and_then(|()| verify()) {
                 // Each retry has a new name, so unverified bases would pile up. If the deletion
                 // fails too, pruning removes the file later.

@@ -5,6 +5,7 @@ use crate::layout::{ArchiveFile, chain};
 use crate::rows::ChangedRow;
 use curfew_backup::{BackupError, Content};
 use curfew_crypto::secret::hex;
+use curfew_model::digest::{Digest, DigestAlgorithm};
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_state::{LoadError, Loader, State};
 use curfew_store::{StoreError, read_snapshot};
@@ -48,7 +49,7 @@ enum Start<'a> {
 struct Overlay {
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The time and digest of the last segment.
-    last: Option<(Timestamp, String)>,
+    last: Option<(Timestamp, (DigestAlgorithm, String))>,
 }
 
 type Rows = Box<dyn Iterator<Item = Result<ChangedRow, ArchiveError>>>;
@@ -176,7 +177,7 @@ impl Archive {
         };
         let invalid =
             |error: LoadError| ArchiveError::InvalidState(path.clone(), error.to_string());
-        let mut loader = Loader::new();
+        let mut loader = Loader::parallel(curfew_platform::threads::join);
         let mut add = |(key, value): ChangedRow| {
             value.map_or(Ok(()), |value| loader.row(&key, &value).map_err(invalid))
         };
@@ -194,8 +195,12 @@ impl Archive {
 
         // Entries are stamped in log order, so every later write was acknowledged after this time.
         let mut until = state.last_at();
-        if let Some((claimed, digest)) = overlay.last.or(first) {
-            if digest != hex(&state.digest()) {
+        if let Some((claimed, (algorithm, digest))) = overlay.last.or(first) {
+            let actual = match algorithm {
+                DigestAlgorithm::Sha256 => Digest::default().with_rows(state.rows()).to_bytes(),
+                DigestAlgorithm::Xxh3 => state.digest(),
+            };
+            if digest != hex(&actual) {
                 let why = "its digest differs from the digest in the archive".to_owned();
                 return Err(ArchiveError::InvalidState(path, why));
             }

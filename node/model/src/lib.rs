@@ -8,5 +8,6 @@
 pub mod as_text;
 pub mod codec;
 pub mod command;
+pub mod digest;
 pub mod domain;
 pub mod hash;

@@ -9,3 +9,4 @@ pub mod clock;
 pub mod faults;
 pub mod open_files;
 pub mod random;
+pub mod threads;

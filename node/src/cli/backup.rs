@@ -347,6 +347,7 @@ impl Check<'_> {
             self.facts.extend([
                 ("archive_position", json!(point.position.to_string())),
                 ("archive_digest", json!(hex(&point.state.digest()))),
+                ("archive_algorithm", json!(point.state.digest_algorithm())),
             ]);
             point
         } else {
@@ -409,6 +410,7 @@ fn facts(
                 json!(state.api_keys_after(None, usize::MAX).len()),
             ),
             ("digest", json!(hex(&state.digest()))),
+            ("algorithm", json!(state.digest_algorithm())),
         ]);
     }
     facts

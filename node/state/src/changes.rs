@@ -1,6 +1,7 @@
 //! Tracks the rows that `apply` changes, for the continuous backup archive.
 
 use crate::{Row, State};
+use curfew_model::digest::Digest;
 use curfew_model::domain::LogIndex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,7 +27,7 @@ pub struct ChangeSet {
     /// The index of the last entry that the set includes.
     pub index: LogIndex,
     /// The digest of the state at `index`.
-    pub digest: [u8; 32],
+    pub digest: Digest,
     rows: BTreeMap<CompactKey, Change>,
     rows_max: usize,
 }
@@ -73,7 +74,7 @@ impl ChangeTracker {
         Self(Arc::new(Mutex::new(ChangeSet {
             after: state.last_applied(),
             index: state.last_applied(),
-            digest: state.digest(),
+            digest: state.ledger.digest,
             rows: BTreeMap::new(),
             rows_max,
         })))
@@ -85,7 +86,7 @@ impl ChangeTracker {
     /// If a key is not a tag followed by an optional 64-bit number, which indicates a bug.
     pub fn record(&self, state: &State, rows: &[Row]) {
         let (mut changes, index) = (self.lock(), state.last_applied());
-        (changes.index, changes.digest) = (index, state.digest());
+        (changes.index, changes.digest) = (index, state.ledger.digest);
         if changes.rows.len() > changes.rows_max {
             // The archiver frees the obsolete rows, because that would stall `apply`.
             changes.after = index;
@@ -105,7 +106,7 @@ impl ChangeTracker {
     /// unknown.
     pub fn reset(&self, state: &State) {
         let (mut changes, index) = (self.lock(), state.last_applied());
-        (changes.after, changes.index, changes.digest) = (index, index, state.digest());
+        (changes.after, changes.index, changes.digest) = (index, index, state.ledger.digest);
     }
 
     /// Returns the changes since the previous call.

@@ -33,6 +33,11 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
         self.chunks.values().flat_map(|chunk| chunk.iter())
     }
 
+    /// All entries in order, as short slices.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[(K, V)]> {
+        self.chunks.values().map(|chunk| chunk.as_slice())
+    }
+
     /// The entries of a range, in order. A range that ends before it starts is empty.
     pub(crate) fn range(
         &self,
@@ -52,7 +57,16 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
 
     /// Returns the value that was there before.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let Some((_, chunk)) = self.chunks.range_mut(..=key).next_back() else {
+        // Most keys belong in the last chunk, which can be found without a search.
+        let chunk = match self.chunks.last_entry().filter(|last| *last.key() <= key) {
+            Some(last) => Some(last.into_mut()),
+            None => self
+                .chunks
+                .range_mut(..=key)
+                .next_back()
+                .map(|(_, chunk)| chunk),
+        };
+        let Some(chunk) = chunk else {
             return self.begin(key, value);
         };
         match place(chunk, key) {

@@ -1,8 +1,8 @@
 //! Every row change passes through the ledger, so the digest, the rows to persist, and the events
 //! always match the in-memory state.
 
-use aws_lc_rs::digest::{Context, SHA256};
 use curfew_model::command::Event;
+use curfew_model::digest::Digest;
 use curfew_model::domain::RevocationEntry;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub struct Row {
 /// The current digest, and the changes of the current entry.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
-    digest: Digest,
+    pub(crate) digest: Digest,
     rows: Vec<Row>,
     events: Vec<Event>,
 }
@@ -31,10 +31,6 @@ impl Ledger {
             digest,
             ..Self::default()
         }
-    }
-
-    pub(crate) fn digest(&self) -> Digest {
-        self.digest
     }
 
     /// Records that a row changed from `old` to `new`. Ignores a row that stays the same.
@@ -81,83 +77,5 @@ impl Ledger {
             std::mem::take(&mut self.rows),
             std::mem::take(&mut self.events),
         )
-    }
-}
-
-/// The digest of the state: a sum of row hashes that does not depend on their order, in four
-/// wrapping numbers of 64 bits. A changed row costs two hashes, however large the state is.
-///
-/// The digest finds nodes whose states differ. It does not protect against an attacker who crafts
-/// rows.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Digest([u64; 4]);
-
-impl Digest {
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
-        for (lane, part) in self.0.iter_mut().zip(row_hash(key, value)) {
-            *lane = lane.wrapping_add(part);
-        }
-    }
-
-    pub(crate) fn remove(&mut self, key: &[u8], value: &[u8]) {
-        for (lane, part) in self.0.iter_mut().zip(row_hash(key, value)) {
-            *lane = lane.wrapping_sub(part);
-        }
-    }
-
-    pub(crate) fn to_bytes(self) -> [u8; 32] {
-        let mut bytes = [0; 32];
-        for (place, lane) in bytes.chunks_exact_mut(8).zip(self.0) {
-            place.copy_from_slice(&lane.to_be_bytes());
-        }
-        bytes
-    }
-}
-
-/// Computes the digest of these rows from scratch. The result is equal to [`super::State::digest`]
-/// of the state that holds them.
-pub fn digest_of<K: AsRef<[u8]>, V: AsRef<[u8]>>(
-    rows: impl IntoIterator<Item = (K, V)>,
-) -> [u8; 32] {
-    let mut digest = Digest::default();
-    for (key, value) in rows {
-        digest.add(key.as_ref(), value.as_ref());
-    }
-    digest.to_bytes()
-}
-
-/// The hash includes the length of the key, so that the border between key and value matters.
-fn row_hash(key: &[u8], value: &[u8]) -> [u64; 4] {
-    let mut context = Context::new(&SHA256);
-    context.update(&(key.len() as u64).to_be_bytes());
-    context.update(key);
-    context.update(value);
-    let hash = context.finish();
-    let mut lanes = [0; 4];
-    for (lane, bytes) in lanes.iter_mut().zip(hash.as_ref().chunks_exact(8)) {
-        *lane = u64::from_be_bytes(bytes.try_into().expect("a chunk has eight bytes"));
-    }
-    lanes
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn digest_ignores_the_order_of_rows() {
-        let forth = digest_of([("a", "1"), ("b", "2")]);
-        assert_eq!(forth, digest_of([("b", "2"), ("a", "1")]));
-        assert_ne!(forth, digest_of([("a", "2"), ("b", "1")]));
-        assert_ne!(digest_of([("ab", "c")]), digest_of([("a", "bc")]));
-    }
-
-    #[test]
-    fn removed_row_leaves_no_trace_in_the_digest() {
-        let mut digest = Digest::default();
-        digest.add(b"a", b"1");
-        digest.add(b"b", b"2");
-        digest.remove(b"a", b"1");
-        assert_eq!(digest.to_bytes(), digest_of([("b", "2")]));
     }
 }

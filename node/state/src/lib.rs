@@ -19,6 +19,7 @@ mod ledger;
 mod lineage;
 mod load;
 mod outbox;
+mod parallel;
 mod plain;
 mod proposers;
 mod providers;
@@ -46,10 +47,11 @@ pub(crate) use bounds::{
 };
 pub use changes::{ChangeSet, ChangeTracker};
 pub use index::census::Census;
-pub use ledger::{Row, digest_of};
+pub use ledger::Row;
 pub use lineage::Lineage;
 pub use load::{LoadError, Loader};
 pub use outbox::Backlog;
+pub use parallel::Join;
 pub use plain::{PlainCounts, PlainValue};
 pub use providers::AddedProvider;
 pub use queries::encrypted::{Encrypted, EncryptedSlice};
@@ -66,6 +68,7 @@ use activity::Activity;
 use apply::Replaced;
 use apply::sessions::ending::GatheredRevocations;
 use curfew_model::command::{Event, Outcome};
+use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{Keyring, LogIndex, PolicyInForce, Stamp, Timestamp};
 use index::Indexes;
 use ledger::Ledger;
@@ -145,7 +148,13 @@ impl State {
     /// updated with every change, so reading it is cheap.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
-        self.ledger.digest().to_bytes()
+        self.ledger.digest.to_bytes()
+    }
+
+    /// The algorithm of [`Self::digest`], which depends on the format level.
+    #[must_use]
+    pub fn digest_algorithm(&self) -> DigestAlgorithm {
+        self.ledger.digest.algorithm()
     }
 
     /// All rows in key order, as a snapshot holds them.

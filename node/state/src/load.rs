@@ -4,10 +4,13 @@
 use super::activity::Activity;
 use super::apply::Replaced;
 use super::index::{FoundSessions, Indexes};
-use super::ledger::{Digest, Ledger};
-use super::rows::{AuditChain, StateTables};
+use super::ledger::Ledger;
+use super::parallel::{Join, Workers};
+use super::rows::{AuditChain, ClusterFacts, StateTables};
+use super::table::Record as _;
 use super::{Frozen, State, Unformed};
 use curfew_model::codec::DecodeError;
+use curfew_model::digest::Digest;
 use curfew_model::domain::LogIndex;
 
 /// Why rows do not form a state. Each variant means that the rows are damaged, or that a newer
@@ -47,8 +50,8 @@ pub enum LoadError {
 pub struct Loader {
     tables: StateTables,
     digest: Digest,
-    sessions: FoundSessions,
     earlier: StateTables,
+    workers: Workers,
 }
 
 impl Loader {
@@ -56,6 +59,15 @@ impl Loader {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a loader that uses `join` to decode and index a large state on several threads.
+    #[must_use]
+    pub fn parallel(join: Join) -> Self {
+        Self {
+            workers: Workers(Some(join)),
+            ..Self::default()
+        }
     }
 
     /// Creates a loader whose state shares equal rows with an earlier state. So a node that installs
@@ -73,8 +85,13 @@ impl Loader {
     /// # Errors
     /// See [`LoadError`].
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        self.tables
-            .load(key, value, &mut self.digest, &mut self.sessions)?;
+        self.tables.load(key, value)?;
+        if key == [ClusterFacts::TAG] {
+            // This row determines how rows are hashed. In key order, it is the first one.
+            self.digest = self.tables.compute_digest();
+        } else {
+            self.digest.add(key, value);
+        }
         self.tables.share(key, &self.earlier);
         Ok(())
     }
@@ -82,14 +99,18 @@ impl Loader {
     /// Builds the state after all rows were added. `last_applied` is the index of its last entry.
     ///
     /// # Errors
-    /// When the rows contradict each other, or when a row is newer than `last_applied`.
+    /// If the rows contradict each other, or if a row is invalid or newer than `last_applied`.
     pub fn finish(self, last_applied: LogIndex) -> Result<State, LoadError> {
         let Self {
             tables,
             digest,
-            sessions,
             earlier: _,
+            workers,
         } = self;
+        let workers = workers.for_rows(tables.sessions.len());
+        let sessions = FoundSessions::collect(&tables.sessions, workers)?;
+        tables.data.validate(workers, |_| {})?;
+        tables.links.validate(workers, |_| {})?;
         let newest = [
             tables.sessions.last_key(),
             tables.revocations.values().next_back().map(|it| it.index),
@@ -117,7 +138,7 @@ impl Loader {
         if !has_whole_audit_log(&tables) {
             return Err(LoadError::Contradiction("the audit log lacks an entry"));
         }
-        let indexes = Indexes::rebuilt(&tables, sessions)?;
+        let indexes = Indexes::rebuilt(&tables, sessions, workers)?;
         if indexes.plain.len() != tables.plain.len() {
             return Err(LoadError::Contradiction(
                 "two non-session values have the same key",

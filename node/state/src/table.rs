@@ -2,8 +2,9 @@
 //! the kind.
 
 use super::chunks::Chunks;
-use super::ledger::{Digest, Ledger};
+use super::ledger::Ledger;
 use super::load::LoadError;
+use super::parallel::Workers;
 use curfew_model::codec;
 use curfew_model::domain::LogIndex;
 use serde::Serialize;
@@ -102,17 +103,14 @@ impl<R: Record> Table<R> {
 
     /// Loads a row that [`Table::rows`] returned. Refuses a row that would not be encoded to the
     /// same bytes again.
-    pub(crate) fn load(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        digest: &mut Digest,
-    ) -> Result<(), LoadError> {
-        let record: R = checked(key, value)?;
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let record: R = decode_canonical(value)?;
+        if key_bytes::<R>(record.key()) != key {
+            return Err(LoadError::WrongKey(R::TAG));
+        }
         if self.0.insert(record.key(), Arc::new(record)).is_some() {
             return Err(LoadError::Twice(R::TAG));
         }
-        digest.add(key, value);
         Ok(())
     }
 }
@@ -136,18 +134,14 @@ impl<R: Record> Default for Table<R> {
     }
 }
 
-/// Decodes a row that is loaded. Refuses it if it would not be encoded to the same key and value
-/// again.
-pub(crate) fn checked<R: Record>(key: &[u8], value: &[u8]) -> Result<R, LoadError> {
+/// Decodes a row, and rejects it unless the record would be encoded to the same bytes again.
+fn decode_canonical<R: Record>(value: &[u8]) -> Result<R, LoadError> {
     let record: R = codec::decode(value).map_err(|source| LoadError::Unreadable {
         tag: R::TAG,
         source,
     })?;
     if !is_encoded_as(&record, value) {
         return Err(LoadError::NotCanonical(R::TAG));
-    }
-    if key_bytes::<R>(record.key()) != key {
-        return Err(LoadError::WrongKey(R::TAG));
     }
     Ok(record)
 }
@@ -331,34 +325,57 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
             .map(|(key, row)| (key_bytes::<R>(*key), row.to_vec()))
     }
 
-    /// Loads a row that [`PackedTable::rows`] returned, and returns its record for the indexes.
-    pub(crate) fn load(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        digest: &mut Digest,
-    ) -> Result<R, LoadError> {
-        let record: R = checked(key, value)?;
-        if self.rows.insert(record.key(), Arc::from(value)).is_some() {
-            return Err(LoadError::Twice(R::TAG));
+    /// Adds a row that [`PackedTable::rows`] returned, without decoding it. The table must not be
+    /// read until [`Self::validate`] has succeeded.
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let index = index_in(key).ok_or(LoadError::WrongKey(R::TAG))?;
+        match self.rows.insert(index, Arc::from(value)) {
+            None => Ok(()),
+            Some(_) => Err(LoadError::Twice(R::TAG)),
         }
-        digest.add(key, value);
-        Ok(record)
+    }
+
+    /// Decodes and checks every row. `visit` receives batches of records with the lengths of their
+    /// rows, in no particular order.
+    pub(crate) fn validate(
+        &self,
+        workers: Workers,
+        visit: impl Fn(&[(R, usize)]) + Sync,
+    ) -> Result<(), LoadError> {
+        let chunks: Vec<_> = self.rows.chunks().collect();
+        workers.try_for_each(&chunks, |chunk| {
+            let mut records = Vec::with_capacity(chunk.len());
+            for (key, row) in *chunk {
+                let record: R = decode_canonical(row)?;
+                if record.key() != *key {
+                    return Err(LoadError::WrongKey(R::TAG));
+                }
+                records.push((record, row.len()));
+            }
+            visit(&records);
+            Ok(())
+        })
+    }
+
+    /// The total length of all rows. Takes linear time.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.rows.iter().map(|(_, row)| row.len() as u64).sum()
     }
 
     /// Takes the row with this stored key from `earlier`, if both tables have the same one. Then it
     /// is in memory only once.
     pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
-        let index = key.get(1..).and_then(|index| index.try_into().ok());
-        let Some(index) = index.map(LogIndex::from_be_bytes) else {
-            return;
-        };
-        if let Some(row) = earlier.rows.get(index)
+        if let Some(index) = index_in(key)
+            && let Some(row) = earlier.rows.get(index)
             && self.rows.get(index) == Some(row)
         {
             self.rows.insert(index, row.clone());
         }
     }
+}
+
+fn index_in(key: &[u8]) -> Option<LogIndex> {
+    Some(LogIndex::from_be_bytes(key.get(1..)?.try_into().ok()?))
 }
 
 fn record<R: Record>(row: &[u8]) -> R {

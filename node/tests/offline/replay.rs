@@ -9,10 +9,11 @@ pub(crate) mod log;
 mod model;
 
 use curfew_model::command::{Command, Event, Selector, UserSelector};
+use curfew_model::digest::Digest;
 use curfew_model::domain::{
     Cause, LogIndex, RevocationEntry, SecretHash, Session, SessionStatus, Timestamp,
 };
-use curfew_state::{Loader, State, digest_of};
+use curfew_state::{Loader, State};
 use log::{ReplayEntry, SCOPES, apply, logs, modeled_logs, name, replay, user_id};
 use model::Model;
 use proptest::prelude::*;
@@ -124,7 +125,8 @@ proptest! {
                 prop_assert_eq!(row.old_len, old.map(|old| old.len()));
             }
             prop_assert_eq!(&stored, &rows(&state));
-            prop_assert_eq!(state.digest(), digest_of(&stored));
+            let empty = state.cluster().map(|facts| Digest::new(facts.cluster_id, facts.format_level));
+            prop_assert_eq!(state.digest(), empty.unwrap_or_default().with_rows(&stored).to_bytes());
         }
     }
 

@@ -114,6 +114,53 @@ fn no_copied_disk_revives_a_session() {
     });
 }
 
+/// Only the state digest can detect corruption that leaves every checksum valid.
+#[test]
+fn node_with_a_corrupted_row_stops_serving() {
+    const USER: &str = "user-with-a-corrupted-token";
+    /// Adding the CRC-32C polynomial to a record doesn't change the record's checksum.
+    const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+    let cluster = TestCluster::formed("corrupted_row", 3);
+    let client = cluster.client("test");
+    cluster.kill(3);
+    copy(&cluster, 3, "old");
+    cluster.start(3);
+    let session = client.start_with_retry(1, USER);
+    facts::equal_digests(&cluster);
+    cluster.terminate(3);
+
+    // With its earlier tables, the node has to rebuild the session from its log.
+    let tables = cluster.data_dir(3).join("tables");
+    std::fs::remove_dir_all(&tables).unwrap();
+    copy_dir(&place(&cluster, 3, "old").join("tables"), &tables);
+    let mut corrupted = 0;
+    for segment in std::fs::read_dir(cluster.data_dir(3).join("log/segments")).unwrap() {
+        let path = segment.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        for at in 0..bytes.len() {
+            if bytes[at..].starts_with(USER.as_bytes()) {
+                // The token's hash precedes the user ID.
+                (bytes[at - 16..].iter_mut().zip(POLYNOMIAL))
+                    .for_each(|(byte, mask)| *byte ^= mask);
+                corrupted += 1;
+            }
+        }
+        std::fs::write(&path, bytes).unwrap();
+    }
+    assert!(corrupted > 0, "the log doesn't contain the login");
+
+    // This entry keeps the corrupted node from winning an election before it has caught up.
+    client.start_with_retry(1, "ann");
+    cluster.start(3);
+    is_refused(&cluster, 3, "differs from that of the leader");
+    cluster.fresh(&[1, 2]);
+    assert!(
+        client
+            .authenticate(1, &session, ReadLevel::Strict)
+            .is_active()
+    );
+}
+
 fn serves_not(
     cluster: &TestCluster,
     client: &RecordingClient,

@@ -54,7 +54,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         LINEAGE_LEVEL,
         "the ancestors of a restored cluster, restore drills, the quarantine of ended keys, observed \
-         application behavior, atomic hash updates, provider lifetime caps, refresh token rotation",
+         application behavior, atomic hash updates, provider lifetime caps, refresh token rotation, \
+         the XXH3 state digest",
     ),
 ];
 
@@ -83,6 +84,8 @@ pub const ATOMIC_UPDATES_LEVEL: u32 = 23;
 pub const ROTATION_LEVEL: u32 = 23;
 /// From this level on, members report whether services depend on their address.
 pub const DIRECT_USE_LEVEL: u32 = 23;
+/// From this level on, the state digest uses XXH3 instead of SHA-256.
+pub const FAST_DIGEST_LEVEL: u32 = 23;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

@@ -4,11 +4,13 @@
 //! The header byte specifies the format level that the reader must support. `level` contains the
 //! serde adapters for adding fields to a record.
 
+mod byte_array;
 mod level;
 
+pub(crate) use byte_array::ByteArray;
 pub use level::LevelNumber;
 pub use level::{
-    APPLICATIONS_LEVEL, ATOMIC_UPDATES_LEVEL, DIRECT_USE_LEVEL, FORMAT_4_LEVEL,
+    APPLICATIONS_LEVEL, ATOMIC_UPDATES_LEVEL, DIRECT_USE_LEVEL, FAST_DIGEST_LEVEL, FORMAT_4_LEVEL,
     LAST_UNRECORDED_LEVEL, LINEAGE_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, PLAIN_KEYS_LEVEL,
     QUARANTINE_LEVEL, RECEIPTS_LEVEL, ROTATION_LEVEL, SEQUENCE_IDS_LEVEL, Since,
     WATCHED_LOGOUTS_LEVEL, needs,

@@ -95,10 +95,11 @@ impl StoredSessions<'_> {
             }
             holds
         })?;
+        let mut present = None;
         let without_value = match drafted {
             Some(is_stored) => Some(is_stored),
             None => {
-                self.put_without_value(token, value, lifetime, condition)
+                self.put_without_value(&mut present, token, value, lifetime, condition)
                     .await?
             }
         };
@@ -115,13 +116,14 @@ impl StoredSessions<'_> {
             Some(is_stored) => is_stored,
             None => {
                 let active = || self.call.state().active_by_token(&token, self.call.now());
-                let login = active().filter(|it| it.user_id.is_some());
-                let is_stored = self.store(command).await? > 0;
-                // Passport and others log out by a save without the user. That starts another session.
-                let replaced =
-                    login.filter(|old| is_stored && active().is_some_and(|it| it.rev != old.rev));
+                let session = present.take().map(|present| present.session);
+                let login = session.filter(|session| session.user_id.is_some());
+                let version = self.store(command).await?;
+                // Passport and others log out by saving without the user, which starts a new session.
+                let replaced = login
+                    .filter(|old| version == 1 && active().is_some_and(|new| new.rev != old.rev));
                 self.audit_ends(replaced.iter());
-                is_stored
+                version > 0
             }
         };
         // The key may have become a plain one while this node caught up.
@@ -172,10 +174,11 @@ impl StoredSessions<'_> {
         is_set.unwrap_or_else(|| self.call.caller.gets_new_key_at_login())
     }
 
-    /// Does a write that needs at most a renewal, and returns whether its condition held; `None` for
-    /// any other.
+    /// Handles a write that needs at most a renewal, and returns whether its condition held. Returns
+    /// `None` for any other write. Leaves the key's current session in `present`.
     async fn put_without_value(
         self,
+        present: &mut Option<Present>,
         token: TokenHash,
         value: &[u8],
         lifetime: AskedLifetime,
@@ -188,15 +191,17 @@ impl StoredSessions<'_> {
         let is_needless = |present: Option<&Present>| {
             !condition.holds(present.is_some()) || present.is_some_and(is_same)
         };
-        if !is_needless(self.present(&token)?.as_ref()) {
+        *present = self.present(&token)?;
+        if !is_needless(present.as_ref()) {
             return Ok(None);
         }
         // This node may be behind. What it answers without a log entry, it must know for certain.
         self.catch_up().await?;
-        Ok(match self.present(&token)? {
+        *present = self.present(&token)?;
+        Ok(match &*present {
             present if !condition.holds(present.is_some()) => Some(false),
-            Some(present) if is_same(&present) => {
-                self.renew(&present, lifetime).await?.then_some(true)
+            Some(present) if is_same(present) => {
+                self.renew(present, lifetime).await?.then_some(true)
             }
             _ => None,
         })

@@ -39,6 +39,7 @@ impl State {
         self.tables
             .root_key
             .put(RootKey { hash: root_key }, &mut self.ledger);
+        self.ledger.digest = self.tables.compute_digest();
         self.ledger.tell(Event::SigningKeys);
         Outcome::Done(())
     }
@@ -84,6 +85,7 @@ impl State {
                 ..ClusterFacts::clone(&facts)
             };
             self.tables.cluster.put(facts, &mut self.ledger);
+            self.ledger.digest.raise_level(level);
         }
         Outcome::Done(())
     }

@@ -121,6 +121,7 @@ impl State {
         self.raise_level(LINEAGE_LEVEL);
         // No subscriber may continue from a position of the old cluster.
         self.put_revocations_floor(index);
+        self.ledger.digest = self.tables.compute_digest();
         // The caller stores the whole state, and no other part of the node uses the events.
         self.ledger.take();
         Ok(index)

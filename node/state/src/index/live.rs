@@ -443,12 +443,19 @@ impl UserIndex {
         live: Vec<(UserHash, LogIndex)>,
         ended: Vec<(UserHash, LogIndex)>,
     ) {
-        (self.live, self.ended) = (live.into_iter().collect(), ended.into_iter().collect());
+        [self.live, self.ended] = [live, ended].map(|mut entries| {
+            // Comparing one word is much faster, and leaves little for the full sort to do.
+            entries.sort_unstable_by_key(|(user, _)| user.0[0]);
+            let groups = entries.chunk_by_mut(|(one, _), (next, _)| one.0[0] == next.0[0]);
+            groups.for_each(<[_]>::sort_unstable);
+            entries.into_iter().collect()
+        });
         let (mut covering, mut uncovered) = (Vec::new(), Vec::<(UserHash, u64)>::new());
         for (user, rev) in &self.live {
             match (self.covering_key(*user, *rev), uncovered.last_mut()) {
                 (Some(key), _) => covering.push(key),
                 (None, Some((last, sessions))) if last == user => *sessions += 1,
+                (None, Some(single @ (_, 1))) => *single = (*user, 1),
                 (None, _) => uncovered.push((*user, 1)),
             }
         }

@@ -13,7 +13,9 @@ use super::plain::PlainIndex;
 use super::providers::ProviderIndex;
 use super::receipts::ReceiptShares;
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
+use crate::parallel::Workers;
 use crate::queries::stores::StoredIndex;
+use crate::table::PackedTable;
 use api_key_index::ApiKeyIndex;
 use census::RecordsByApplication;
 use curfew_model::domain::{CommandId, Ending, LogIndex, Session, StoredSessionKey, Timestamp};
@@ -21,7 +23,7 @@ use live::{LiveRevs, UserHash, UserIndex};
 use revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// All indexes.
 #[derive(Clone, Default, PartialEq)]
@@ -57,7 +59,7 @@ pub(crate) struct Indexes {
     /// come first, oldest first.
     pub(crate) visitors: BTreeSet<(bool, LogIndex)>,
     /// The same sessions, to count those that a wide revocation covers.
-    visitor_revs: LiveRevs,
+    pub(crate) visitor_revs: LiveRevs,
     pub(crate) records: RecordsByApplication,
     /// The sessions in which a user acts as another, without an ending in their record: the start
     /// indexes of the actor's own session and of the acting one.
@@ -105,7 +107,11 @@ fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
 }
 
 impl Indexes {
-    pub(crate) fn rebuilt(tables: &StateTables, found: FoundSessions) -> Result<Self, LoadError> {
+    pub(crate) fn rebuilt(
+        tables: &StateTables,
+        found: FoundSessions,
+        workers: Workers,
+    ) -> Result<Self, LoadError> {
         let mut indexes = Self {
             providers: ProviderIndex::rebuilt(tables),
             outbox: OutboxIndex::rebuilt(tables),
@@ -118,7 +124,7 @@ impl Indexes {
                 Reach::All(rev_below) => indexes.wide.insert(rev_below, cutoff.clone()),
             }
         }
-        indexes.find_sessions(tables, found)?;
+        indexes.find_sessions(tables, found, workers)?;
         for outcome in tables.outcomes.values() {
             indexes.remembered(outcome)?;
         }
@@ -168,6 +174,7 @@ impl Indexes {
         &mut self,
         tables: &StateTables,
         found: FoundSessions,
+        workers: Workers,
     ) -> Result<(), LoadError> {
         let FoundSessions {
             ids,
@@ -181,7 +188,6 @@ impl Indexes {
             acting,
             consoles,
             bytes,
-            data_bytes,
             stored,
             records,
         } = found;
@@ -189,21 +195,25 @@ impl Indexes {
         for (_, rev) in &visitors {
             self.visitor_revs.insert(*rev);
         }
-        live.iter().for_each(|(_, rev)| self.live.insert(*rev));
-        (self.by_id, self.by_token, self.bytes) = (
-            RevsByPrefix::from_entries(ids),
-            RevsByPrefix::from_entries(tokens),
-            bytes,
-        );
-        (self.deadlines, self.ends) = (deadlines.into_iter().collect(), ends.into_iter().collect());
-        (self.key_ends, self.visitors) = (
-            key_ends.into_iter().collect(),
-            visitors.into_iter().collect(),
-        );
+        let by_user = || {
+            live.iter().for_each(|(_, rev)| self.live.insert(*rev));
+            self.users.found(live, ended);
+        };
+        let by_key = || {
+            self.by_id = RevsByPrefix::from_entries(ids);
+            self.by_token = RevsByPrefix::from_entries(tokens);
+        };
+        let by_time = || {
+            self.deadlines = deadlines.into_iter().collect();
+            self.ends = ends.into_iter().collect();
+            self.key_ends = key_ends.into_iter().collect();
+            self.visitors = visitors.into_iter().collect();
+        };
+        workers.join(by_user, || workers.join(by_key, by_time));
+        self.bytes = bytes;
         self.acting = acting.into_iter().collect();
         self.consoles = consoles.into_iter().collect();
-        (self.data_bytes, self.stored) = (data_bytes, stored);
-        self.users.found(live, ended);
+        (self.data_bytes, self.stored) = (tables.data.total_bytes(), stored);
         let twins = |rev: LogIndex, index: &RevsByPrefix, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
                 return Vec::new();
@@ -421,15 +431,36 @@ pub(crate) struct FoundSessions {
     acting: Vec<(LogIndex, LogIndex)>,
     consoles: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
-    data_bytes: u64,
     stored: StoredIndex,
     records: RecordsByApplication,
 }
 
 impl FoundSessions {
+    /// Validates the rows of all sessions, and collects their index entries.
+    pub(crate) fn collect(
+        sessions: &PackedTable<Session>,
+        workers: Workers,
+    ) -> Result<Self, LoadError> {
+        let found = Mutex::new(Self {
+            ids: Vec::with_capacity(sessions.len()),
+            tokens: Vec::with_capacity(sessions.len()),
+            ..Self::default()
+        });
+        sessions.validate(workers, |batch| {
+            // Hashing is the slow part, so it happens outside the lock.
+            let users = batch.iter().map(|(session, _)| session.user_id.as_deref());
+            let users: Vec<_> = users.map(UserHash::for_user).collect();
+            let mut found = found.lock().expect("no loader thread has panicked");
+            for ((session, bytes), user) in batch.iter().zip(users) {
+                found.add(session, user, *bytes);
+            }
+        })?;
+        Ok(found.into_inner().expect("no loader thread has panicked"))
+    }
+
     /// Adds a session. `bytes` is the length of its row.
-    pub(crate) fn add(&mut self, session: &Session, bytes: usize) {
-        let (rev, user) = (session.rev, UserHash::for_user(session.user_id.as_deref()));
+    fn add(&mut self, session: &Session, user: UserHash, bytes: usize) {
+        let rev = session.rev;
         self.ids.push((first_bytes(&session.id.0), rev));
         self.tokens.push((first_bytes(&session.token.0), rev));
         self.visitors.extend(visitor_place(session));
@@ -448,11 +479,6 @@ impl FoundSessions {
         self.bytes.add(session, bytes);
         self.records.add(session);
         self.stored.add(session);
-    }
-
-    /// Accounts for new session data. `bytes` is the length of its row.
-    pub(crate) fn add_data(&mut self, bytes: usize) {
-        self.data_bytes += bytes as u64;
     }
 }
 

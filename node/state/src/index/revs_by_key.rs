@@ -43,14 +43,17 @@ impl PartialEq for RevsByPrefix {
 
 impl RevsByPrefix {
     /// Makes the index from all its entries.
-    pub(crate) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
+    pub(crate) fn from_entries(entries: Vec<PrefixEntry>) -> Self {
         let count = entries.len() / BUCKET_ENTRIES + 1;
-        let bucket = |(key, _): &PrefixEntry| bucket_of(*key, count);
-        entries.sort_unstable_by_key(|entry| (bucket(entry), *entry));
-        let mut buckets = vec![Vec::new(); count];
-        for own in entries.chunk_by(|one, next| bucket(one) == bucket(next)) {
-            buckets[bucket(&own[0])] = own.to_vec();
+        let mut sizes = vec![0; count];
+        for (key, _) in &entries {
+            sizes[bucket_of(*key, count)] += 1;
         }
+        let mut buckets: Vec<_> = sizes.into_iter().map(Vec::with_capacity).collect();
+        for entry in &entries {
+            buckets[bucket_of(entry.0, count)].push(*entry);
+        }
+        buckets.iter_mut().for_each(|bucket| bucket.sort_unstable());
         Self {
             buckets,
             len: entries.len(),

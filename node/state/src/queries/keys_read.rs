@@ -72,8 +72,11 @@ impl State {
     /// The newest session with a user under a key, active or ended.
     #[must_use]
     pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
+        // The index shows which sessions are anonymous, so those don't have to be decoded.
+        let mut revs = self.indexes.by_token.candidates(&token.0);
+        revs.find(|rev| !self.indexes.visitor_revs.contains(*rev))?;
         self.sessions_under(token, client_id)
-            .find(|it| it.user_id.is_some())
+            .find(|session| session.user_id.is_some())
     }
 
     /// The lifetime that a stored session gets.

@@ -88,7 +88,10 @@ impl StoredIndex {
             with_reusable_key: is_reusable.into(),
             remembered: notes.is_remembered.into(),
         };
-        let databases = self.0.entry(session.client_id.clone()).or_default();
+        let databases = match self.0.get_mut(&session.client_id) {
+            Some(databases) => databases,
+            None => self.0.entry(session.client_id.clone()).or_default(),
+        };
         let counts = databases.entry(notes.database).or_default();
         *counts = counts.combine(one, combine);
         if counts.sessions == 0 {

@@ -27,14 +27,13 @@ pub(crate) use stores::{Exclusion, Import, KeyMove};
 
 use super::accepting::Accepting;
 use super::early_ends::EarlyEnd;
-use super::index::FoundSessions;
-use super::ledger::Digest;
 use super::load::LoadError;
 use super::outbox::OutboxEntry;
 use super::plain::PlainValue;
 use super::proposers::ProposerWindow;
 use super::providers::{AddedProvider, KeptLogout, LinkedSession};
 use super::table::{PackedTable, Record, Table};
+use curfew_model::digest::Digest;
 use curfew_model::domain::{
     ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
     RevocationEntry, Session, Webhook,
@@ -124,6 +123,14 @@ impl StateTables {
             .chain(self.early_ends.rows())
     }
 
+    /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
+    pub(crate) fn compute_digest(&self) -> Digest {
+        let empty = self.cluster.only().map_or_else(Digest::default, |facts| {
+            Digest::new(facts.cluster_id, facts.format_level)
+        });
+        empty.with_rows(self.rows())
+    }
+
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
     /// memory.
     pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
@@ -134,58 +141,46 @@ impl StateTables {
         }
     }
 
-    /// Loads one row of a snapshot or of the store. Sessions are also added to `found`.
-    pub(crate) fn load(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        digest: &mut Digest,
-        found: &mut FoundSessions,
-    ) -> Result<(), LoadError> {
+    /// Loads one row of a snapshot or of the store.
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         match *key.first().ok_or(LoadError::EmptyKey)? {
-            ClusterFacts::TAG => self.cluster.load(key, value, digest),
-            PolicyInForce::TAG => self.policy.load(key, value, digest),
-            Keyring::TAG => self.keyring.load(key, value, digest),
-            RootKey::TAG => self.root_key.load(key, value, digest),
-            Session::TAG => self
-                .sessions
-                .load(key, value, digest)
-                .map(|session| found.add(&session, value.len())),
-            RevocationEntry::TAG => self.revocations.load(key, value, digest),
-            Cutoff::TAG => self.cutoffs.load(key, value, digest),
-            Remembered::TAG => self.outcomes.load(key, value, digest),
-            RetiredNode::TAG => self.retired.load(key, value, digest),
-            ClusterTime::TAG => self.time.load(key, value, digest),
-            Floor::TAG => self.floor.load(key, value, digest),
-            ApiKey::TAG => self.api_keys.load(key, value, digest),
-            IdempotentWrite::TAG => self.keyed.load(key, value, digest),
-            Accepting::TAG => self.accepting.load(key, value, digest),
-            Invitation::TAG => self.invitations.load(key, value, digest),
-            Issuers::TAG => self.issuers.load(key, value, digest),
-            JwtTyp::TAG => self.jwt_typ.load(key, value, digest),
-            AuditEntry::TAG => self.audit.load(key, value, digest),
-            AuditChain::TAG => self.audit_chain.load(key, value, digest),
-            StolenEnded::TAG => self.stolen_ended.load(key, value, digest),
-            BytesBound::TAG => self.bytes_bound.load(key, value, digest),
-            AuditShares::TAG => self.audit_shares.load(key, value, digest),
-            SessionData::TAG => self
-                .data
-                .load(key, value, digest)
-                .map(|_| found.add_data(value.len())),
-            Receipt::TAG => self.receipts.load(key, value, digest),
-            Application::TAG => self.applications.load(key, value, digest),
-            ApplicationStore::TAG => self.stores.load(key, value, digest),
-            Exclusion::TAG => self.exclusions.load(key, value, digest),
-            Reindex::TAG => self.reindex.load(key, value, digest),
-            CaRing::TAG => self.cas.load(key, value, digest),
-            AddedProvider::TAG => self.providers.load(key, value, digest),
-            LinkedSession::TAG => self.links.load(key, value, digest).map(drop),
-            KeptLogout::TAG => self.logouts.load(key, value, digest),
-            Webhook::TAG => self.webhooks.load(key, value, digest),
-            OutboxEntry::TAG => self.outbox.load(key, value, digest),
-            ProposerWindow::TAG => self.proposers.load(key, value, digest),
-            PlainValue::TAG => self.plain.load(key, value, digest),
-            EarlyEnd::TAG => self.early_ends.load(key, value, digest),
+            ClusterFacts::TAG => self.cluster.load(key, value),
+            PolicyInForce::TAG => self.policy.load(key, value),
+            Keyring::TAG => self.keyring.load(key, value),
+            RootKey::TAG => self.root_key.load(key, value),
+            Session::TAG => self.sessions.load(key, value),
+            RevocationEntry::TAG => self.revocations.load(key, value),
+            Cutoff::TAG => self.cutoffs.load(key, value),
+            Remembered::TAG => self.outcomes.load(key, value),
+            RetiredNode::TAG => self.retired.load(key, value),
+            ClusterTime::TAG => self.time.load(key, value),
+            Floor::TAG => self.floor.load(key, value),
+            ApiKey::TAG => self.api_keys.load(key, value),
+            IdempotentWrite::TAG => self.keyed.load(key, value),
+            Accepting::TAG => self.accepting.load(key, value),
+            Invitation::TAG => self.invitations.load(key, value),
+            Issuers::TAG => self.issuers.load(key, value),
+            JwtTyp::TAG => self.jwt_typ.load(key, value),
+            AuditEntry::TAG => self.audit.load(key, value),
+            AuditChain::TAG => self.audit_chain.load(key, value),
+            StolenEnded::TAG => self.stolen_ended.load(key, value),
+            BytesBound::TAG => self.bytes_bound.load(key, value),
+            AuditShares::TAG => self.audit_shares.load(key, value),
+            SessionData::TAG => self.data.load(key, value),
+            Receipt::TAG => self.receipts.load(key, value),
+            Application::TAG => self.applications.load(key, value),
+            ApplicationStore::TAG => self.stores.load(key, value),
+            Exclusion::TAG => self.exclusions.load(key, value),
+            Reindex::TAG => self.reindex.load(key, value),
+            CaRing::TAG => self.cas.load(key, value),
+            AddedProvider::TAG => self.providers.load(key, value),
+            LinkedSession::TAG => self.links.load(key, value),
+            KeptLogout::TAG => self.logouts.load(key, value),
+            Webhook::TAG => self.webhooks.load(key, value),
+            OutboxEntry::TAG => self.outbox.load(key, value),
+            ProposerWindow::TAG => self.proposers.load(key, value),
+            PlainValue::TAG => self.plain.load(key, value),
+            EarlyEnd::TAG => self.early_ends.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -1,7 +1,9 @@
 //! Loading a state from its rows, and refusing invalid rows.
 
 use super::*;
-use crate::{LoadError, Loader, digest_of};
+use crate::{LoadError, Loader};
+use curfew_model::codec::{self, FAST_DIGEST_LEVEL};
+use curfew_model::digest::{Digest, DigestAlgorithm};
 
 fn eventful() -> World {
     let mut world = World::new();
@@ -17,7 +19,7 @@ fn load(
     rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     last_applied: LogIndex,
 ) -> Result<State, LoadError> {
-    let mut loader = Loader::new();
+    let mut loader = Loader::parallel(curfew_platform::threads::join);
     for (key, value) in rows {
         loader.row(&key, &value)?;
     }
@@ -50,6 +52,62 @@ fn state_loads_from_rows_in_any_order() {
 }
 
 #[test]
+fn digest_algorithm_switches_at_the_entry_that_raises_the_level() {
+    let mut world = eventful();
+    world.run(Command::RaiseLevel(FAST_DIGEST_LEVEL - 1));
+    let released = Digest::default().with_rows(world.state.rows());
+    assert_eq!(world.state.digest_algorithm(), DigestAlgorithm::Sha256);
+    assert_eq!(world.state.digest(), released.to_bytes());
+
+    // One node restarts just before the switch, and another just after it.
+    let mut before = load(world.state.rows(), world.index).expect("a valid state");
+    let raise = world.request(Command::RaiseLevel(FAST_DIGEST_LEVEL));
+    world.apply_request(raise.clone());
+    before.apply(world.index, world.now, raise);
+    let rows: Vec<_> = world.state.rows().collect();
+    let after = load(rows.into_iter().rev(), world.index).expect("a valid state");
+    for state in [&before, &after] {
+        assert_eq!(state.digest_algorithm(), DigestAlgorithm::Xxh3);
+        assert_eq!(state.digest(), world.state.digest());
+    }
+}
+
+#[test]
+fn parallel_load_builds_the_same_state_and_checks_every_row() {
+    let mut world = World::newest();
+    let sessions = crate::parallel::ROWS_MIN as u64;
+    for nth in 0..sessions {
+        let mut start = start(&format!("user-{}", nth % 1_500), 0);
+        start.session_id.0[..8].copy_from_slice(&nth.to_be_bytes());
+        start.token.0[..8].copy_from_slice(&nth.to_be_bytes());
+        world.run(Command::Start(start));
+    }
+    assert_eq!(world.state.active_sessions(), sessions);
+    world.revoke_user("user-7", None);
+    let loaded = load(world.state.rows(), world.index).expect("a valid state");
+    assert_eq!(loaded.digest(), world.state.digest());
+    assert!(loaded.indexes == world.state.indexes);
+
+    let rows: Vec<_> = world.state.rows().collect();
+    let positions = (0..rows.len()).filter(|at| rows[*at].0[0] == 5);
+    for at in positions.step_by(399) {
+        let mut rows = rows.clone();
+        let mut session: Session = codec::decode(&rows[at].1).expect("a session");
+        session.expires_at.0 ^= 1;
+        rows[at].1 = codec::encode(&session);
+        let corrupted = load(rows.clone(), world.index).expect("the row is still a session");
+        assert_ne!(corrupted.digest(), world.state.digest());
+
+        rows[at].1.pop();
+        let truncated = load(rows, world.index);
+        assert!(matches!(
+            truncated,
+            Err(LoadError::Unreadable { tag: 5, .. })
+        ));
+    }
+}
+
+#[test]
 fn loaded_state_shares_equal_rows() {
     let world = eventful();
     let mut loader = Loader::sharing(world.state.frozen());
@@ -66,7 +124,7 @@ fn a_frozen_copy_stays_as_it_was() {
     let mut world = eventful();
     let (frozen, before) = (world.state.frozen(), world.state.digest());
     world.start("ann", 9);
-    assert_eq!(digest_of(frozen.rows()), before);
+    assert_eq!(frozen.tables.compute_digest().to_bytes(), before);
     assert_ne!(before, world.state.digest());
 }
 

@@ -73,6 +73,21 @@ impl SnapshotFile {
         self.rows().try_for_each(|row| row.map(|_| ()))
     }
 
+    /// Detects damage to a file that this node has written or verified. The trailer's checksum
+    /// covers every row, so this doesn't need to parse the rows, and is much faster. Blocking.
+    pub(super) fn verify_checksum(&self) -> Result<(), StoreError> {
+        let check = || {
+            let mut reader = buffered(self.reader());
+            let (meta, crc) = read_header(&mut reader)?;
+            let framing = (header(&meta).len() + TRAILER_LEN) as u64;
+            let mut rows = (&mut reader).take(self.len.saturating_sub(framing));
+            let mut checksum = crc32c::Crc32cWriter::new_with_seed(io::sink(), crc);
+            io::copy(&mut rows, &mut checksum)?;
+            read_trailer(&mut reader, meta.rows, checksum.crc32c())
+        };
+        check().map_err(|error| read_error(&self.path, error))
+    }
+
     /// The metadata of the snapshot.
     #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
@@ -439,7 +454,10 @@ mod tests {
     }
 
     fn verify(path: &Path) -> Result<(), StoreError> {
-        SnapshotFile::open(path).and_then(|file| file.verify())
+        let file = SnapshotFile::open(path)?;
+        let verified = file.verify();
+        assert_eq!(file.verify_checksum().is_ok(), verified.is_ok());
+        verified
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl Snapshots {
     /// the number to keep, and those of a much larger state.
     fn keep(&self, draft: SnapshotDraft) -> Result<SnapshotFile, StoreError> {
         let file = SnapshotFile::open(&draft.path)?;
-        file.verify()?;
+        file.verify_checksum()?;
         let path = self
             .0
             .directory
@@ -206,6 +206,7 @@ impl Receiving {
             .file
             .sync_all()
             .map_err(|error| self.draft.failed(error))?;
+        SnapshotFile::open(&self.draft.path)?.verify()?;
         self.snapshots.keep(self.draft)
     }
 }
@@ -293,7 +294,7 @@ fn paths(dir: &Path) -> Result<Vec<PathBuf>, OpenError> {
 }
 
 fn verified(path: &Path) -> Option<SnapshotFile> {
-    let file = SnapshotFile::open(path).and_then(|file| file.verify().map(|()| file));
+    let file = SnapshotFile::open(path).and_then(|file| file.verify_checksum().map(|()| file));
     file.inspect_err(|error| warn!(target: LOG_TARGET, %error, "a snapshot is damaged, so the node does not use it"))
         .ok()
 }

@@ -6,6 +6,7 @@ use super::super::entry::LogPos;
 use super::super::row::stored_bytes;
 use bytes::Bytes;
 use curfew_state::Row;
+use smallvec::SmallVec;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -36,6 +37,9 @@ impl AppliedRows {
 /// The key of a row, and its new value. `None`: the row is removed.
 pub(super) type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// Row keys are short, and storing them inline saves a cache miss on each lookup.
+type InlineKey = SmallVec<[u8; 16]>;
+
 /// The last value of a row. The state has the same bytes, so they need no further memory.
 struct LastValue {
     value: Option<Arc<[u8]>>,
@@ -49,7 +53,7 @@ pub(super) struct Checkpoint {
     /// The last of these entries; `None` if there is none.
     pub(super) applied: Option<LogPos>,
     pub(super) membership: Option<(LogPos, Bytes)>,
-    rows: HashMap<Vec<u8>, LastValue>,
+    rows: HashMap<InlineKey, LastValue, foldhash::fast::RandomState>,
     /// How much disk these changes need.
     pub(super) bytes: u64,
     replay_bytes: u64,
@@ -71,7 +75,7 @@ impl Checkpoint {
             };
             self.replay_bytes += bytes_with(&value) + CHANGE_BYTES;
             self.bytes += bytes_with(&value);
-            match self.rows.entry(key) {
+            match self.rows.entry(InlineKey::from_slice(&key)) {
                 Entry::Vacant(first) => {
                     first.insert(LastValue {
                         value,
@@ -149,8 +153,8 @@ impl PendingChanges {
         let newer = std::mem::replace(&mut self.ready, older);
         let Some(applied) = newer.applied else { return };
         let replay_bytes = self.ready.replay_bytes + newer.replay_bytes;
-        let row = |(key, LastValue { value, is_new })| Row {
-            key,
+        let row = |(key, LastValue { value, is_new }): (InlineKey, _)| Row {
+            key: key.into_vec(),
             value,
             old_len: (!is_new).then_some(0),
         };

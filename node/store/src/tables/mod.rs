@@ -34,9 +34,8 @@ use writer::{OnDurable, TableJob, TableState, TableWriter};
 
 const LOG_TARGET: &str = "curfew_consensus::store::tables";
 
-/// At a start, the reader hands over this many rows at once, or fewer with this many bytes.
-const READ_ROWS: usize = 1_000;
-const READ_BYTES: usize = 1 << 20;
+/// At startup, the reader passes on rows in batches of about this many bytes.
+const READ_BYTES: usize = 128 << 10;
 /// How many such batches the reader may be ahead.
 const READ_BATCHES_MAX: usize = 8;
 
@@ -261,24 +260,29 @@ fn read_ahead(
     thread::scope(|scope| {
         let (rows, reading) = sync_channel(READ_BATCHES_MAX);
         let reader = scope.spawn(move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            let send =
-                |batch: Vec<(Vec<u8>, Vec<u8>)>| rows.send(batch).map_err(|_| StoreError::Closed);
+            // A batch is one buffer, and the lengths of the keys and values in it.
+            let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
+            let send = |batch| rows.send(batch).map_err(|_| StoreError::Closed);
             stored.each_row(&mut |key, value| {
-                batch.push((key.to_vec(), value.to_vec()));
-                bytes += value.len();
-                if batch.len() < READ_ROWS && bytes < READ_BYTES {
+                bytes.extend_from_slice(key);
+                bytes.extend_from_slice(value);
+                lengths.push((key.len(), value.len()));
+                if bytes.len() < READ_BYTES {
                     return Ok(());
                 }
-                bytes = 0;
-                send(mem::take(&mut batch))
+                let next = Vec::with_capacity(2 * READ_BYTES);
+                send((mem::replace(&mut bytes, next), mem::take(&mut lengths)))
             })?;
-            send(batch)
+            send((bytes, lengths))
         });
-        let loaded = reading
-            .into_iter()
-            .flatten()
-            .try_for_each(|(key, value)| each(&key, &value));
+        let loaded = reading.into_iter().try_for_each(|(bytes, lengths)| {
+            let mut start = 0;
+            lengths.into_iter().try_for_each(|(key_len, value_len)| {
+                let (key, value) = bytes[start..][..key_len + value_len].split_at(key_len);
+                start += key_len + value_len;
+                each(key, value)
+            })
+        });
         // After an error of `each`, the reader only reports that nobody listens.
         loaded.and(
             reader

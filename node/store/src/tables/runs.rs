@@ -61,7 +61,10 @@ pub(super) fn each_row(
         newest,
         heads: BinaryHeap::new(),
     };
-    (0..=merge.readers.len()).try_for_each(|run| merge.read_head(run))?;
+    for run in 0..=merge.readers.len() {
+        let head = merge.read_head(run)?;
+        merge.heads.extend(head);
+    }
     base::each_row(db, &mut |key, value| {
         let is_changed = merge.pass(Some(key), each)?;
         if is_changed { Ok(()) } else { each(key, value) }
@@ -102,30 +105,28 @@ impl MergedRuns<'_> {
     }
 
     fn take_if(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Result<Option<RunHead>, StoreError> {
-        let Some(run) = self
-            .heads
-            .peek()
-            .filter(|head| is_due(&head.key.0))
-            .map(|head| head.run)
-        else {
+        let head = self.heads.peek().filter(|head| is_due(&head.key.0));
+        let Some(run) = head.map(|head| head.run) else {
             return Ok(None);
         };
-        let head = self.heads.pop();
-        self.read_head(run)?;
-        Ok(head)
+        // Consecutive rows are usually in the same run, so replacing the top rarely moves anything.
+        Ok(match self.read_head(run)? {
+            Some(next) => (self.heads.peek_mut()).map(|mut top| std::mem::replace(&mut *top, next)),
+            None => self.heads.pop(),
+        })
     }
 
-    fn read_head(&mut self, run: usize) -> Result<(), StoreError> {
+    fn read_head(&mut self, run: usize) -> Result<Option<RunHead>, StoreError> {
         let change = match self.readers.get_mut(run) {
             Some(reader) => reader.next_change()?,
             None => (self.newest.split_off_first())
                 .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))),
         };
-        if let Some((key, value)) = change {
-            let key = Reverse(key);
-            self.heads.push(RunHead { key, run, value });
-        }
-        Ok(())
+        Ok(change.map(|(key, value)| RunHead {
+            key: Reverse(key),
+            run,
+            value,
+        }))
     }
 }
 

@@ -35,7 +35,11 @@ fn copy_sample(name: &str) -> (Destination, Value) {
 
 #[test]
 fn sample_destinations_keep_only_what_has_not_ended() {
-    for (sample, has_later_login) in [("level-22-backups", false), ("level-23-backups", true)] {
+    for (sample, has_later_login) in [
+        ("level-22-backups", false),
+        ("level-23-backups", true),
+        ("level-23-xxh3-backups", true),
+    ] {
         let (destination, credentials) = copy_sample(sample);
         let credential = |name: &str| credentials[name].as_str().unwrap();
         destination.restore("new", &["--yes"], true);

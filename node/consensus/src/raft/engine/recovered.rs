@@ -137,7 +137,7 @@ struct Replay {
 
 impl Replay {
     fn from_tables(opened: &Opened) -> Result<Self, String> {
-        let mut loader = Loader::new();
+        let mut loader = Loader::parallel(curfew_platform::threads::join);
         let mut row =
             |key: &[u8], value: &[u8]| loader.row(key, value).map_err(|error| error.to_string());
         let meta = opened
@@ -146,7 +146,7 @@ impl Replay {
             .map_err(|error| error.to_string())?;
         let state = loader
             .finish(meta.last_applied.map_or(0, |last| last.index))
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| format!("tables/ in the data directory is damaged: {error}"))?;
         Ok(Self {
             state,
             changes: None,

@@ -14,6 +14,7 @@ use curfew_consensus::raft::{
 use curfew_crypto::secret::hex;
 use curfew_findings::check::Finding;
 use curfew_model::as_text::AsText;
+use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp, Validity};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
@@ -638,7 +639,10 @@ pub struct NodeShape {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct DigestShape {
     pub index: LogIndex,
+    /// The digest as 64 hexadecimal digits. The field has this name regardless of the algorithm.
     pub sha256: String,
+    #[serde(default)]
+    pub algorithm: DigestAlgorithm,
 }
 
 impl NodeShape {
@@ -656,6 +660,7 @@ impl NodeShape {
             digest: DigestShape {
                 index: node.digest_index,
                 sha256: hex(&node.digest),
+                algorithm: node.digest_algorithm,
             },
             version: node.version.to_owned(),
             uptime_seconds: node.uptime_seconds,
@@ -738,6 +743,7 @@ mod tests {
             },
             digest_index: 4711,
             digest: [0xab; 32],
+            digest_algorithm: DigestAlgorithm::Xxh3,
             version: "0.1.0",
             uptime_seconds: 61,
         };
@@ -777,7 +783,7 @@ mod tests {
                 "failing": ["disk"], "certificates": [{"listener": "api", "valid_from": null, "expires_at": "2026-01-01T10:00:00.000Z"}]}],
             "findings": [],
             "node": {"role": "follower", "last_log_index": 4711, "committed_index": 4711, "applied_index": 4711, "snapshot_index": 4000,
-                "fresh": true, "staleness_ms": 12, "digest": {"index": 4711, "sha256": "ab".repeat(32)},
+                "fresh": true, "staleness_ms": 12, "digest": {"index": 4711, "sha256": "ab".repeat(32), "algorithm": "xxh3"},
                 "version": "0.1.0", "uptime_seconds": 61}});
         assert_eq!(shown, expected);
     }

@@ -1,5 +1,6 @@
 //! IDs and hashes. Each kind has its own type, so that they cannot be mixed up.
 
+use crate::codec::ByteArray;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -59,7 +60,7 @@ pub const SESSION_TOKEN_PREFIX: &str = "cft_";
 
 /// The public name of a session: 128 random bits, independent of its token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SessionId(pub [u8; 16]);
+pub struct SessionId(#[serde(with = "ByteArray")] pub [u8; 16]);
 
 public_id!(
     SessionId,
@@ -69,7 +70,7 @@ public_id!(
 
 /// The SHA-256 of a session token. The token itself is never stored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TokenHash(pub [u8; 32]);
+pub struct TokenHash(#[serde(with = "ByteArray")] pub [u8; 32]);
 
 impl fmt::Debug for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,7 +91,7 @@ impl fmt::Debug for SecretHash {
 /// The id of a command: 128 random bits. A command that is sent again under the same id is applied
 /// only once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct CommandId(pub [u8; 16]);
+pub struct CommandId(#[serde(with = "ByteArray")] pub [u8; 16]);
 
 /// The random identity of one data directory. A node keeps its node id when its disk is replaced;
 /// this id changes.

@@ -5,6 +5,7 @@
 //! (`State::reseal`), and what is revoked after a compromise (`State::end_stolen`). Rewrap, backup,
 //! and restore iterate over the list and have no code for individual kinds.
 
+use crate::codec::ByteArray;
 use crate::domain::{TokenHash, WrappedSigningKey};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -60,8 +61,10 @@ kinds! {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedSecret {
     /// The id of the cluster secret that the key is derived from.
+    #[serde(with = "ByteArray")]
     pub secret_id: [u8; 8],
     /// Unique per seal.
+    #[serde(with = "ByteArray")]
     pub nonce: [u8; 12],
     /// The encrypted bytes, followed by the authentication tag.
     #[serde(with = "crate::domain::basic::blob::InOnePiece")]

@@ -303,7 +303,7 @@ pub fn read_backup(
     let damaged = |error: StoreError| BootError::Restore(error.to_string());
     let unusable = |error: LoadError| refuse(&format!("cannot be used: {error}"));
     let (meta, rows) = read_snapshot(content, path).map_err(damaged)?;
-    let mut loader = Loader::new();
+    let mut loader = Loader::parallel(curfew_platform::threads::join);
     for row in rows {
         let (key, value) = row.map_err(damaged)?;
         loader.row(&key, &value).map_err(unusable)?;

@@ -16,6 +16,7 @@ use crate::raft::peers::wire::{
     ProductionReadiness,
 };
 use curfew_model::codec::{DIRECT_USE_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
+use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
 use futures::future::{join, join_all};
@@ -104,6 +105,8 @@ pub struct NodeStatus {
     pub digest_index: LogIndex,
     /// The digest of its state.
     pub digest: [u8; 32],
+    /// The algorithm of that digest.
+    pub digest_algorithm: DigestAlgorithm,
     /// Its release.
     pub version: &'static str,
     /// Seconds since it started.
@@ -377,9 +380,13 @@ impl StatusReporter {
 
     pub(crate) fn node(&self) -> NodeStatus {
         let freshness = self.reads.freshness_at(self.local.clock.reading());
-        let (digest_index, digest) = {
+        let (digest_index, digest, digest_algorithm) = {
             let state = self.local.view.read();
-            (state.last_applied(), state.digest())
+            (
+                state.last_applied(),
+                state.digest(),
+                state.digest_algorithm(),
+            )
         };
         let uptime_seconds = self.local.clock.boot().ms_since(self.local.started) / 1000;
         let metrics = self
@@ -403,6 +410,7 @@ impl StatusReporter {
             freshness,
             digest_index,
             digest,
+            digest_algorithm,
             version: RELEASE,
             uptime_seconds,
         }
