@@ -350,6 +350,8 @@ impl Writes {
             .into_iter()
             .map(|body| self.queues.here.push(body))
             .collect();
+        // The sender has already batched these writes, and they may include revocations.
+        self.queues.here.hurry();
         let deadline = Deadline::after(Duration::from_millis(FORWARD_TIMEOUT_MS));
         let mut endings = Vec::with_capacity(waiting.len());
         for one in waiting {

@@ -34,9 +34,12 @@ const WRITES_WAITING_MAX: usize = 8_192;
 const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
 /// How many writes are sent in one batch, unless they have more than [`BATCH_BYTES_MAX`].
 const BATCH_MAX: usize = 512;
-/// When this many writes wait, they gather no longer. In larger batches all callers would wait for Raft
-/// together, and the threads that answer them would have nothing to do meanwhile.
-const BATCH_ENOUGH: usize = 96;
+/// The leader proposes a batch as soon as this many writes are waiting. With larger batches, all
+/// callers would wait for Raft at the same time, leaving the threads that serve them idle.
+const PROPOSE_AT: usize = 96;
+/// The same threshold for forwarding. It is lower because a forwarded batch passes through more
+/// stages, which overlap only if several batches are in flight.
+const FORWARD_AT: usize = 32;
 
 /// An encoded request.
 pub(crate) struct Submission {
@@ -79,6 +82,7 @@ impl From<ProposalResult> for EndedWrite {
 pub(crate) struct WriteQueue {
     waiting: mpsc::Sender<Submission>,
     room: Arc<Semaphore>,
+    send_at: usize,
     hurry: Arc<Notify>,
 }
 
@@ -86,24 +90,28 @@ pub(crate) struct WriteQueue {
 pub(crate) struct WaitingWrites {
     pub(crate) waiting: mpsc::Receiver<Submission>,
     hurry: Arc<Notify>,
+    send_at: usize,
     /// The last batch that the task has sent.
     under_way: Option<BatchUnderWay>,
 }
 
 impl WriteQueue {
-    pub(crate) fn new() -> (Self, WaitingWrites) {
+    /// Creates a queue that stops waiting for a larger batch once it has `send_at` writes.
+    pub(crate) fn new(send_at: usize) -> (Self, WaitingWrites) {
         let (waiting, queue) = mpsc::channel(WRITES_WAITING_MAX);
         let room = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
         let hurry = Arc::new(Notify::new());
         let queue = WaitingWrites {
             waiting: queue,
             hurry: hurry.clone(),
+            send_at,
             under_way: None,
         };
         (
             Self {
                 waiting,
                 room,
+                send_at,
                 hurry,
             },
             queue,
@@ -122,7 +130,7 @@ impl WriteQueue {
             _room: room,
         };
         self.waiting.try_send(Submission { body, reply }).ok()?;
-        if self.waiting.max_capacity() - self.waiting.capacity() == BATCH_ENOUGH {
+        if self.waiting.max_capacity() - self.waiting.capacity() == self.send_at {
             self.hurry();
         }
         Some(ending.map(|ending| {
@@ -140,7 +148,7 @@ impl WaitingWrites {
     /// Moves the next writes into `writes`. Returns false when the queue is closed.
     async fn take(&mut self, writes: &mut Vec<Submission>) -> bool {
         if let Some(under_way) = self.under_way.take()
-            && self.waiting.len() < BATCH_ENOUGH
+            && self.waiting.len() < self.send_at
         {
             tokio::select! {
                 () = under_way.gather() => {}
@@ -194,8 +202,8 @@ pub(crate) struct WriteQueues {
 impl WriteQueues {
     /// Also starts the tasks that empty the queues.
     pub(crate) fn start(local: &Arc<Local>, calls: Arc<Calls>) -> Self {
-        let (here, to_propose) = WriteQueue::new();
-        let (forward, to_forward) = WriteQueue::new();
+        let (here, to_propose) = WriteQueue::new(PROPOSE_AT);
+        let (forward, to_forward) = WriteQueue::new(FORWARD_AT);
         tokio::spawn(propose_waiting(local.clone(), to_propose));
         tokio::spawn(forward_waiting(local.clone(), calls, to_forward));
         Self { here, forward }
@@ -386,9 +394,21 @@ mod tests {
     use super::*;
     use curfew_model::domain::CommandId;
 
+    #[tokio::test]
+    async fn full_batch_does_not_wait_for_the_previous_one() {
+        let (queue, mut waiting) = WriteQueue::new(2);
+        let mut writes = Vec::new();
+        let _in_flight = waiting.batch(&mut writes);
+        let mut next = std::pin::pin!(waiting.take(&mut writes));
+        for expected in [None, Some(true)] {
+            assert!(queue.push(Bytes::new()).is_some());
+            assert_eq!(next.as_mut().now_or_never(), expected);
+        }
+    }
+
     #[test]
     fn batch_ends_at_a_megabyte() {
-        let (queue, mut waiting) = WriteQueue::new();
+        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
         for bytes in [10, BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 10, 10] {
             assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
         }
@@ -418,7 +438,7 @@ mod tests {
 
     #[test]
     fn queue_of_writes_is_bounded_in_bytes() {
-        let (queue, mut waiting) = WriteQueue::new();
+        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
         let megabyte = Bytes::from(vec![0; (1 << 20) - 1]);
         let endings: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
         assert_eq!(endings.iter().flatten().count(), 64);
