@@ -9,6 +9,7 @@ use serde::Serialize;
 pub(crate) enum Unit {
     PerSecond,
     Milliseconds,
+    Microseconds,
     Bytes,
     Megabytes,
     Count,
@@ -83,6 +84,7 @@ impl Unit {
             Self::Milliseconds if value < 1.0 => format!("{value:.3} ms"),
             Self::Milliseconds if value < 10.0 => format!("{value:.1} ms"),
             Self::Milliseconds => format!("{whole} ms"),
+            Self::Microseconds => format!("{whole} µs"),
             Self::Bytes => format!("{whole} bytes"),
             Self::Megabytes => format!("{whole} MB"),
             Self::Count => whole,

@@ -5,7 +5,7 @@
 use super::CLIENTS;
 use crate::line::{Line, Unit};
 use crate::machine::footprint::{rows_bytes, tables_bytes};
-use crate::machine::usage::{resident_bytes, written_bytes};
+use crate::machine::usage::{cpu_us, resident_bytes, written_bytes};
 use crate::nodes::Nodes;
 use crate::peers::redis::Redis;
 use crate::progress::grouped;
@@ -99,7 +99,7 @@ impl BothStores {
     }
 
     /// Changes sessions without a pause, and measures what that costs a node.
-    fn lasting_costs(&self, bench: &Bench<'_>) -> Result<[Line; 3], NoFigure> {
+    fn lasting_costs(&self, bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         let (ids, pids) = (self.nodes.running(), self.nodes.pids());
         let written = || {
             let all: Option<u64> = pids.iter().map(|pid| written_bytes(*pid)).sum();
@@ -109,6 +109,8 @@ impl BothStores {
         };
         let (store, turn) = (self.store(Side::Curfew), bench.lasting_turn());
         let (before, mut memory, mut tables) = (written()?, 0, 0);
+        let roles = self.roles();
+        let cpu_before = self.cpu_us(&roles)?;
         let saves = std::thread::scope(|scope| {
             let load = scope.spawn(|| store.write(turn, CLIENTS));
             while !load.is_finished() {
@@ -120,6 +122,10 @@ impl BothStores {
             }
             load.join().expect("the load does not panic")
         })?;
+        let cpu_after = self.cpu_us(&roles)?;
+        if self.roles() != roles {
+            return Err(NoFigure::because("the leader changed during the load"));
+        }
         let per_save = (written()? - before) as f64 / pids.len() as f64 / saves as f64;
         let metrics = self
             .nodes
@@ -137,7 +143,7 @@ impl BothStores {
         let what = format!(
             "{sessions} sessions of {DATA_BYTES} bytes change for {seconds} s: a node writes for a save"
         );
-        Ok([
+        let mut lines = vec![
             Line::new(what, Unit::Bytes, vec![per_save]),
             Line::new(
                 "The same load: peak memory of a node",
@@ -150,7 +156,30 @@ impl BothStores {
                 megabytes(tables),
             )
             .beside("their rows", megabytes(rows)),
-        ])
+        ];
+        for (nth, (_, role)) in roles.iter().enumerate() {
+            let per_save = (cpu_after[nth] - cpu_before[nth]) as f64 / saves as f64;
+            let what = format!("The same load: CPU time per save on {role}");
+            lines.push(Line::new(what, Unit::Microseconds, vec![per_save]));
+        }
+        Ok(lines)
+    }
+
+    /// The ID and the role of each node.
+    fn roles(&self) -> Vec<(u64, &'static str)> {
+        let (leader, receiver) = (self.nodes.wait_leader(), self.nodes.a_follower());
+        let role = |id| match id {
+            _ if id == leader => (id, "the leader"),
+            _ if id == receiver => (id, "the follower that serves the clients"),
+            _ => (id, "the other follower"),
+        };
+        self.nodes.running().into_iter().map(role).collect()
+    }
+
+    fn cpu_us(&self, roles: &[(u64, &str)]) -> Result<Vec<u64>, NoFigure> {
+        let used = roles.iter().map(|(id, _)| cpu_us(self.nodes.pid(*id)));
+        let used: Option<_> = used.collect();
+        used.ok_or(NoFigure::because("/proc does not show a node's CPU time"))
     }
 
     /// redis-benchmark cannot send `WAIT` after each write, so both sides get our own clients.
