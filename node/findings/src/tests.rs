@@ -62,6 +62,7 @@ fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
             },
             digest_index: 0,
             digest: [0; 32],
+            digest_algorithm: curfew_model::digest::DigestAlgorithm::Xxh3,
             version: "0",
             uptime_seconds: 61,
         },
