@@ -174,8 +174,13 @@ impl BackupDirectory {
 
     /// Deletes the incomplete files that nodes left behind when they were killed during a backup.
     pub(super) fn remove_unfinished(&self, former: &Former<'_>) -> io::Result<()> {
-        let candidates = self.candidates(UNFINISHED_ENDING, former)?;
-        self.remove_all_but(0, &candidates)
+        let mut candidates = self.candidates(UNFINISHED_ENDING, former)?;
+        // A power failure can leave an empty file, which has neither an owner nor any data to lose.
+        let is_empty = |path: &Path| matches!(self.files.size(path), Ok(Some(0)));
+        let empty = candidates.extract_if(.., |(file, _)| is_empty(&file.path));
+        let removed = empty.map(|(file, _)| self.files.remove(&file.path));
+        let removed = removed.fold(Ok(()), io::Result::and);
+        self.remove_all_but(0, &candidates).and(removed)
     }
 
     /// Deletes all but the newest `keep` backups. Backups of former members count as the oldest.
@@ -409,12 +414,19 @@ mod tests {
     fn file_with_an_unknown_owner_is_kept_and_reported() {
         type Damage = fn(&Path) -> io::Result<()>;
         let read_error: Damage = |path| fs::create_dir(path);
-        let truncated: Damage = |path| fs::write(path, "");
-        for damage in [read_error, truncated] {
+        let truncated: Damage = |path| fs::write(path, "C");
+        let empty: Damage = |path| fs::write(path, "");
+        for (damage, damage_unfinished) in [
+            (read_error, read_error),
+            (truncated, truncated),
+            (empty, truncated),
+        ] {
             let dir = tempfile::tempdir().unwrap();
             let path = |hour: u64| dir.path().join(name(1, AT.plus_ms(hour * 3_600_000)));
             let (unreadable, unfinished) = (path(0), path(0).with_added_extension("part"));
-            damage(&unreadable).and(damage(&unfinished)).unwrap();
+            damage(&unreadable)
+                .and(damage_unfinished(&unfinished))
+                .unwrap();
             let mut directory = directory(dir.path());
 
             // It does not prevent the first backup.
@@ -516,7 +528,10 @@ mod tests {
             .iter()
             .chain([&part(1)])
             .for_each(|name| written(&dir.path().join(name), NOW));
+        let empty = dir.path().join(name(1, AT.plus_ms(1_000)) + ".part");
+        fs::write(&empty, "").unwrap();
         directory(dir.path()).remove_unfinished(&FORMER).unwrap();
+        assert!(!empty.exists());
         assert!(!dir.path().join(part(1)).exists());
         assert!(others.iter().all(|name| dir.path().join(name).exists()));
     }
