@@ -42,6 +42,8 @@ class FakeNode:
                 for name, value in (headers[0] if headers else {}).items():
                     self.send_header(name, value)
                 self.send_header("Content-Length", str(len(data)))
+                # Without this header, the client could reuse the connection just as it is being closed.
+                self.send_header("Connection", "close")
                 self.end_headers()
                 self.wfile.write(data)
 
