@@ -176,7 +176,13 @@ impl BackupDirectory {
     pub(super) fn remove_unfinished(&self, former: &Former<'_>) -> io::Result<()> {
         let mut candidates = self.candidates(UNFINISHED_ENDING, former)?;
         // A power failure can leave an empty file, which has neither an owner nor any data to lose.
-        let is_empty = |path: &Path| matches!(self.files.size(path), Ok(Some(0)));
+        let is_empty = |path: &Path| {
+            let read = self
+                .files
+                .reader(path)
+                .and_then(|mut file| file.read(&mut [0]));
+            matches!(read, Ok(0))
+        };
         let empty = candidates.extract_if(.., |(file, _)| is_empty(&file.path));
         let removed = empty.map(|(file, _)| self.files.remove(&file.path));
         let removed = removed.fold(Ok(()), io::Result::and);
