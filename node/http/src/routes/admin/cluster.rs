@@ -642,6 +642,7 @@ pub struct DigestShape {
     /// The digest as 64 hexadecimal digits. The field has this name regardless of the algorithm.
     pub sha256: String,
     #[serde(default)]
+    #[schemars(extend("type" = "string"))]
     pub algorithm: DigestAlgorithm,
 }
 
