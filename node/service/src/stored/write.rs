@@ -118,12 +118,12 @@ impl StoredSessions<'_> {
                 let active = || self.call.state().active_by_token(&token, self.call.now());
                 let session = present.take().map(|present| present.session);
                 let login = session.filter(|session| session.user_id.is_some());
-                let version = self.store(command).await?;
+                let is_stored = self.store(command).await? > 0;
                 // Passport and others log out by saving without the user, which starts a new session.
-                let replaced = login
-                    .filter(|old| version == 1 && active().is_some_and(|new| new.rev != old.rev));
+                let replaced =
+                    login.filter(|old| is_stored && active().is_some_and(|new| new.rev != old.rev));
                 self.audit_ends(replaced.iter());
-                version > 0
+                is_stored
             }
         };
         // The key may have become a plain one while this node caught up.
