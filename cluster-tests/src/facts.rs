@@ -11,8 +11,9 @@ use std::thread;
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// How many threads read the sessions of the history at the end of a test.
-const CHECKS_AT_ONCE: usize = 8;
+/// The number of threads that read the sessions at the end of a test. Concurrent reads share a read
+/// barrier, so more threads use less CPU time.
+const CHECKS_AT_ONCE: usize = 48;
 /// How often [`holds_for`] checks its condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(15);
 

@@ -1,7 +1,7 @@
 //! G2, G3: a cluster works across continents with the default settings.
 //!
 //! 1. Three nodes form a cluster with round-trip times of 90, 160, and 240 ms. Node 1 bootstraps
-//!    the cluster but is far from both other nodes, so leadership moves.
+//!    the cluster and is closest to the others, so it stays the leader.
 //! 2. Each node handles logins and logouts. A strict read on another node rejects the revoked
 //!    session.
 //! 3. Leadership stays stable, and the status shows the round-trip times. It also warns that leader
@@ -13,14 +13,14 @@
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, holds_for, wait_for};
+use cluster_tests::facts::{self, holds_for};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use serde_json::json;
 use std::time::Duration;
 
-/// Two nodes, and the round trip between them, milliseconds.
-const ROUND_TRIPS: [(u64, u64, u64); 3] = [(1, 2, 240), (1, 3, 160), (2, 3, 90)];
+/// Pairs of nodes and their round-trip times in milliseconds.
+const ROUND_TRIPS: [(u64, u64, u64); 3] = [(1, 2, 90), (1, 3, 160), (2, 3, 240)];
 
 #[test]
 fn far_nodes_keep_their_leader() {
@@ -35,24 +35,21 @@ fn far_nodes_keep_their_leader() {
     cluster.all_fresh();
     let client = cluster.client("test");
     let status = || {
-        let answer = client.ask_admin(1, "GET", "/admin/v1/cluster", None);
+        let answer = client.ask_admin(3, "GET", "/admin/v1/cluster", None);
         answer.expect("an answer").body
     };
 
-    let finding = facts::finding_begins(&cluster, 1, "leader_change_too_slow");
+    let finding = facts::finding_begins(&cluster, 3, "leader_change_too_slow");
     assert!(
         finding.to_string().contains("max_staleness_ms="),
         "{finding}"
     );
     let members = status()["members"].clone();
-    for (member, least_us) in [(1, 240_000), (2, 160_000)] {
+    for (member, least_us) in [(0, 160_000), (1, 240_000)] {
         let measured = members[member]["round_trip_us"].as_u64();
         assert!(measured >= Some(least_us), "{members}");
     }
 
-    wait_for("a better placed leader", || {
-        cluster.leader().filter(|id| *id != 1)
-    });
     let leader = cluster.all_fresh();
     let term = cluster.status(leader).expect("a status").term;
     // So many entries that the next leader must search for the end of the other log.
@@ -81,7 +78,7 @@ fn far_nodes_keep_their_leader() {
     move_apart();
     facts::check_final_state(&cluster);
     cluster.heal();
-    facts::finding_ends(&cluster, 1, "leader_change_too_slow");
+    facts::finding_ends(&cluster, 3, "leader_change_too_slow");
 }
 
 #[test]

@@ -23,7 +23,8 @@ use std::time::Duration;
 /// with 200,000.
 const SESSIONS: usize = 6_000;
 const USERS: usize = 600;
-const STARTERS: usize = 24;
+/// More clients make larger batches, which take less CPU time per session.
+const STARTERS: usize = 96;
 
 #[test]
 fn wide_revocation_makes_no_node_stale() {
