@@ -47,8 +47,8 @@ def path_of(url: str) -> str:
 class Instances:
     """The instances of an application. They share their sessions."""
 
-    def __init__(self, servers: Sequence[Server], login_path: str) -> None:
-        self.servers, self._login_path = servers, login_path
+    def __init__(self, name: str, servers: Sequence[Server], login_path: str) -> None:
+        self.name, self.servers, self._login_path = name, servers, login_path
 
     def log_in(self, provider: RealProvider, at_provider: Browser, user: str) -> Mapping[str, str]:
         """Returns the cookies of the application."""
@@ -85,7 +85,7 @@ def start(site: Site, store: Store, issuer: str, ports: Sequence[int], more_sett
     servers = [site.launch([*manage, "runserver", "--noreload", f"127.0.0.1:{it}"], variables, it) for it in ports]
     for server in servers:
         server.wait_for("/me", 302)
-    return Instances(servers, "/oidc/authenticate/")
+    return Instances("blog", servers, "/oidc/authenticate/")
 
 
 def endpoints(provider: RealProvider) -> str:
@@ -107,9 +107,10 @@ def add_provider(
     return str(re.findall(r"http\S+/logout", site.operate(*shlex.split(line)[1:]))[0])
 
 
-def findings(site: Site) -> set[str]:
-    """The warnings of doctor for both applications, without that of the backup."""
-    return set(re.findall(r" \[(\w+)\]$", site.doctor("shop") + site.doctor("blog"), re.MULTILINE)) - {"backup_missing"}
+def findings(site: Site, applications: Sequence[str] = ("shop", "blog")) -> set[str]:
+    """Returns doctor's warnings for these applications, except for the missing backup."""
+    reports = "".join(site.doctor(name) for name in applications)
+    return set(re.findall(r" \[(\w+)\]$", reports, re.MULTILINE)) - {"backup_missing"}
 
 
 def log_out_with_each_node_down(site: Site, provider: RealProvider, applications: Sequence[Instances]) -> None:
@@ -118,9 +119,10 @@ def log_out_with_each_node_down(site: Site, provider: RealProvider, applications
         logins = [(it, it.log_in(provider, browser, "ada")) for it in applications]
         return browser, lambda: {is_in for application, cookies in logins for is_in in application.admit(cookies)}
 
+    names = [application.name for application in applications]
     _, other_device = log_in()
     with site.check("doctor says that no logout has arrived yet"):
-        until("it says so", lambda: findings(site) == {"provider_untried"})
+        until("it says so", lambda: findings(site, names) == {"provider_untried"})
 
     def log_out_without(node: Server) -> None:
         browser, admit = log_in()
@@ -135,4 +137,4 @@ def log_out_with_each_node_down(site: Site, provider: RealProvider, applications
         with site.check(f"without node {number}, a logout ends its login on each instance, and no other"):
             log_out_without(node)
     with site.check("doctor misses only a backup"):
-        until("it has no other finding", lambda: not findings(site))
+        until("it has no other finding", lambda: not findings(site, names))

@@ -122,7 +122,7 @@ class Page:
         servers = [spring.launch(self.site, "curfew,provider", own, *options) for _ in range(count)]
         for server in servers:
             server.wait_for("/login", 200)
-        return Instances(servers, spring.PROVIDER_LOGIN)
+        return Instances("shop", servers, spring.PROVIDER_LOGIN)
 
     def log_in(self, user: str) -> tuple[Browser, Mapping[str, str]]:
         browser = Browser(self.keycloak.server)
