@@ -14,7 +14,7 @@
 //! code is simulated, in true time and from a seed. Some tests plant a mistake in the wiring, to
 //! check that the simulation finds it.
 //!
-//! `cargo test -p lease-tests --test cluster` runs 20,000 schedules.
+//! `scripts/test cluster` runs 20,000 schedules.
 //! `CURFEW_LEASE_SCHEDULES=5000000` sets another number, `CURFEW_TEST_SEED=…` or
 //! `CURFEW_LEASE_FROM=…` sets the first seed, and `CURFEW_LEASE_SEED=…` prints the events of one
 //! schedule.
