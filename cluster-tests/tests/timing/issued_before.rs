@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// As many as fit into the time of this test. `node/state/src/tests/sessions/wide.rs` does the same
+/// As many as fit into the time of this test. `node/state/tests/cluster/main.rs` does the same
 /// with 200,000.
 const SESSIONS: usize = 6_000;
 const USERS: usize = 600;

@@ -124,34 +124,6 @@ fn endings_are_written_in_chunks() {
     );
 }
 
-/// Visiting all these sessions in one entry would stop every node for a while.
-#[test]
-fn many_sessions_end_with_one_small_entry() {
-    let mut world = World::new();
-    world.crowd("before", 200_000);
-    world.wait(1);
-    let applied = world.apply(issued_before(world.now));
-    assert_eq!(applied.outcome, Outcome::Count(200_000));
-    assert!(
-        applied.rows.len() <= 4,
-        "the entry wrote {} rows",
-        applied.rows.len()
-    );
-    world.start("ann", 1);
-    assert_eq!(
-        (world.state.active_sessions(), world.is_active(1)),
-        (1, true)
-    );
-    let reaped = (0..)
-        .take_while(|_| world.reap(SWEEP_ENTRY_MAX) == Outcome::Count(SWEEP_ENTRY_MAX))
-        .count();
-    assert_eq!(reaped, 200, "each reap has a thousand");
-    assert_eq!(
-        (world.state.endings_to_finalize(), world.state.tombstones()),
-        (0, 200_000)
-    );
-}
-
 #[test]
 fn earliest_revocation_is_the_recorded_cause() {
     let mut world = World::new();
