@@ -249,7 +249,7 @@ impl State {
 
     /// Ends all sessions without a user, because it is not known which of them have ended.
     pub fn end_all_without_user(&mut self, at: Timestamp) {
-        let revs: Vec<_> = self.indexes.visitors.iter().map(|(_, rev)| *rev).collect();
+        let revs: Vec<_> = self.indexes.visitors.revs().collect();
         revs.into_iter()
             .for_each(|rev| self.end_because(rev, at, REASON_OF_DOUBT));
     }

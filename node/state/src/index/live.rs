@@ -22,6 +22,7 @@ pub(crate) struct LiveRevs {
     counts: BTreeMap<u64, u64>,
     /// One bit per start index. A leaf without any bit set is removed.
     leaves: BTreeMap<u64, [u64; 4]>,
+    len: u64,
 }
 
 impl LiveRevs {
@@ -31,6 +32,7 @@ impl LiveRevs {
         let leaf = self.leaves.entry(rev >> LEAF_BITS).or_default();
         assert!(leaf[word] & bit == 0, "session {rev} starts twice");
         leaf[word] |= bit;
+        self.len += 1;
         *self.counts.entry(rev >> COUNT_BITS).or_insert(0) += 1;
     }
 
@@ -43,6 +45,7 @@ impl LiveRevs {
             .expect("a live session is in the set");
         assert!(leaf[word] & bit != 0, "session {rev} ends twice");
         leaf[word] &= !bit;
+        self.len -= 1;
         if *leaf == [0; 4] {
             self.leaves.remove(&(rev >> LEAF_BITS));
         }
@@ -83,7 +86,7 @@ impl LiveRevs {
 
     /// How many indexes are in the set.
     pub(crate) fn len(&self) -> u64 {
-        self.counts.values().sum()
+        self.len
     }
 
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = LogIndex> {

@@ -1,6 +1,7 @@
 //! The lookup indexes over the rows. They are rebuilt from the rows when the state is loaded, and
 //! never stored. A hash map is never iterated where its order could change the rows.
 
+pub(crate) mod anonymous;
 mod api_key_index;
 pub(crate) mod census;
 pub(crate) mod live;
@@ -16,6 +17,7 @@ use super::rows::{Cutoff, Reach, Remembered, StateTables};
 use crate::parallel::Workers;
 use crate::queries::stores::StoredIndex;
 use crate::table::PackedTable;
+use anonymous::{AnonymousSessions, EvictionRank};
 use api_key_index::ApiKeyIndex;
 use census::RecordsByApplication;
 use curfew_model::domain::{CommandId, Ending, LogIndex, Session, StoredSessionKey, Timestamp};
@@ -55,11 +57,7 @@ pub(crate) struct Indexes {
     /// The same for sessions under keys of an application. Their tombstones are needed to tell late
     /// writes, so they are kept for longer.
     pub(crate) key_ends: BTreeSet<(Timestamp, LogIndex)>,
-    /// The anonymous sessions that have no ending in their record. Those that were never modified
-    /// come first, oldest first.
-    pub(crate) visitors: BTreeSet<(bool, LogIndex)>,
-    /// The same sessions, to count those that a wide revocation covers.
-    pub(crate) visitor_revs: LiveRevs,
+    pub(crate) visitors: AnonymousSessions,
     pub(crate) records: RecordsByApplication,
     /// The sessions in which a user acts as another, without an ending in their record: the start
     /// indexes of the actor's own session and of the acting one.
@@ -86,12 +84,6 @@ fn kept_key(session: &Session) -> Option<&StoredSessionKey> {
 /// From when on a tombstone under a key of an application is kept.
 fn kept_from(ending: &Ending, key: &StoredSessionKey) -> Timestamp {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
-}
-
-/// The position of an anonymous session in [`Indexes::visitors`].
-fn visitor_place(session: &Session) -> Option<(bool, LogIndex)> {
-    (session.user_id.is_none() && session.ended.is_none())
-        .then_some((session.version > 1, session.rev))
 }
 
 /// The place of a session in [`Indexes::acting`], if a user acts as another in it.
@@ -192,9 +184,6 @@ impl Indexes {
             records,
         } = found;
         self.records = records;
-        for (_, rev) in &visitors {
-            self.visitor_revs.insert(*rev);
-        }
         let by_user = || {
             live.iter().for_each(|(_, rev)| self.live.insert(*rev));
             self.users.found(live, ended);
@@ -207,7 +196,7 @@ impl Indexes {
             self.deadlines = deadlines.into_iter().collect();
             self.ends = ends.into_iter().collect();
             self.key_ends = key_ends.into_iter().collect();
-            self.visitors = visitors.into_iter().collect();
+            visitors.into_iter().for_each(|it| self.visitors.insert(it));
         };
         workers.join(by_user, || workers.join(by_key, by_time));
         self.bytes = bytes;
@@ -341,8 +330,8 @@ impl Indexes {
     /// The number of anonymous sessions that have no ending in their record and are not covered by
     /// a cutoff.
     pub(crate) fn active_visitors(&self) -> u64 {
-        let covered = self.visitor_revs.below(self.wide.floor());
-        self.visitor_revs.len().strict_sub(covered)
+        let covered = self.visitors.below(self.wide.floor());
+        self.visitors.len().strict_sub(covered)
     }
 
     /// How many sessions of the console have no ending in their record and no cutoff that covers
@@ -384,9 +373,8 @@ impl Indexes {
             (Some(ending), None) => self.ends.insert((ending.at, rev)),
             (None, _) => self.deadlines.insert((session.deadline().at, rev)),
         };
-        if let Some(place) = visitor_place(session) {
-            self.visitors.insert(place);
-            self.visitor_revs.insert(rev);
+        if let Some(rank) = EvictionRank::for_session(session) {
+            self.visitors.insert(rank);
         }
         self.acting.extend(acting_place(session));
         self.consoles.extend(console_place(session));
@@ -402,9 +390,8 @@ impl Indexes {
         };
         assert!(was_there, "the indexes have another time of session {rev}");
         self.stored.remove(session);
-        if let Some(place) = visitor_place(session) {
-            self.visitors.remove(&place);
-            self.visitor_revs.remove(rev);
+        if let Some(rank) = EvictionRank::for_session(session) {
+            self.visitors.remove(rank);
         }
         if let Some(place) = acting_place(session) {
             self.acting.remove(&place);
@@ -427,7 +414,7 @@ pub(crate) struct FoundSessions {
     deadlines: Vec<(Timestamp, LogIndex)>,
     ends: Vec<(Timestamp, LogIndex)>,
     key_ends: Vec<(Timestamp, LogIndex)>,
-    visitors: Vec<(bool, LogIndex)>,
+    visitors: Vec<EvictionRank>,
     acting: Vec<(LogIndex, LogIndex)>,
     consoles: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
@@ -463,7 +450,7 @@ impl FoundSessions {
         let rev = session.rev;
         self.ids.push((first_bytes(&session.id.0), rev));
         self.tokens.push((first_bytes(&session.token.0), rev));
-        self.visitors.extend(visitor_place(session));
+        self.visitors.extend(EvictionRank::for_session(session));
         self.acting.extend(acting_place(session));
         self.consoles.extend(console_place(session));
         if let Some(ending) = &session.ended {

@@ -74,7 +74,7 @@ impl State {
     pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
         // The index shows which sessions are anonymous, so those don't have to be decoded.
         let mut revs = self.indexes.by_token.candidates(&token.0);
-        revs.find(|rev| !self.indexes.visitor_revs.contains(*rev))?;
+        revs.find(|rev| !self.indexes.visitors.contains(*rev))?;
         self.sessions_under(token, client_id)
             .find(|session| session.user_id.is_some())
     }
@@ -149,6 +149,6 @@ impl State {
     /// How many sessions visitors have who have not logged in.
     #[must_use]
     pub fn visitors(&self) -> u64 {
-        self.indexes.visitors.len() as u64
+        self.indexes.visitors.len()
     }
 }

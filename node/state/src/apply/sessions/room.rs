@@ -10,11 +10,11 @@ use crate::bounds::{
     TOMBSTONE_LIFE_MIN_MS, TOMBSTONES_DROPPED_PER_START, VISITORS_DROPPED_PER_ENTRY,
     VISITORS_DROPPED_PER_VISITOR, VISITORS_DROPPED_PER_WRITE_MAX,
 };
+use crate::index::anonymous::EvictionRank;
 use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::command::{Refusal, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// From this format level on, a refused write ends no visitor.
@@ -33,8 +33,8 @@ pub(crate) struct AddedData {
 struct EvictionPlan {
     visitors: Vec<Arc<Session>>,
     revs: BTreeSet<LogIndex>,
-    /// The place in the index up to which all visitors are chosen.
-    chosen_upto: Option<(bool, LogIndex)>,
+    /// All sessions below this rank are already in the plan.
+    resume_at: EvictionRank,
     session_bytes: u64,
     data_bytes: u64,
 }
@@ -59,15 +59,14 @@ impl EvictionPlan {
         self.data_bytes += state.tables.data.bytes_of(rev) as u64;
     }
 
-    /// Returns whether a visitor was left.
+    /// Adds the next session in eviction order. Returns false if there is none.
     fn add_oldest(&mut self, state: &State) -> bool {
-        let from = self.chosen_upto.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut later = state.indexes.visitors.range((from, Bound::Unbounded));
-        let Some(place) = later.find(|(_, rev)| !self.revs.contains(rev)) else {
+        let mut later = state.indexes.visitors.starting_at(self.resume_at);
+        let Some(rank) = later.find(|rank| !self.revs.contains(&rank.rev)) else {
             return false;
         };
-        self.chosen_upto = Some(*place);
-        self.add(state, place.1);
+        self.resume_at = rank;
+        self.add(state, rank.rev);
         true
     }
 }

@@ -22,7 +22,7 @@ impl State {
     /// Deletes the oldest anonymous session that was never modified, or the oldest overall if all
     /// were.
     pub(crate) fn drop_oldest_visitor(&mut self, entry: Entry) -> bool {
-        let oldest = self.indexes.visitors.first().map(|(_, rev)| *rev);
+        let oldest = self.indexes.visitors.revs().next();
         let Some(session) = oldest.and_then(|rev| self.session_by_rev(rev)) else {
             return false;
         };
@@ -61,7 +61,7 @@ impl State {
     pub(crate) fn visitors_for(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let kept = data.kept;
         let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
-        let all = self.indexes.visitors.iter().map(|(_, rev)| *rev);
+        let all = self.indexes.visitors.revs();
         all.filter(move |rev| ![kept, actor].contains(&Some(*rev)))
     }
 
