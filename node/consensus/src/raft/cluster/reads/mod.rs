@@ -87,6 +87,10 @@ impl Reads {
             waiters,
         });
         tokio::spawn(refresh(reads.clone(), waiting));
+        // Failed rounds are retried sooner while a read is waiting, so this one lets a starting
+        // node become ready as soon as there is a leader.
+        let starting = reads.clone();
+        tokio::spawn(async move { starting.barrier().await });
         reads
     }
 
