@@ -38,6 +38,7 @@ pub(crate) struct Plan {
     id: NodeId,
     free_space_floor_bytes: u64,
     queued_rows_max: usize,
+    snapshot_min_entries: u64,
     syncer: Arc<dyn Syncer>,
     handshakes: Option<Handle>,
     can_init: Arc<AtomicBool>,
@@ -54,6 +55,7 @@ impl Plan {
             id,
             free_space_floor_bytes: 0,
             queued_rows_max: 50_000,
+            snapshot_min_entries: 1_000_000,
             syncer: Arc::new(RealSync),
             handshakes: None,
             can_init: Arc::new(true.into()),
@@ -77,6 +79,13 @@ impl Plan {
     pub(crate) fn queued_rows_max(self, queued_rows_max: usize) -> Self {
         Self {
             queued_rows_max,
+            ..self
+        }
+    }
+
+    pub(crate) fn snapshot_min_entries(self, snapshot_min_entries: u64) -> Self {
+        Self {
+            snapshot_min_entries,
             ..self
         }
     }
@@ -299,7 +308,7 @@ impl TestNode {
                 elections_follow_distance: false,
                 leader_priority: 0,
                 refresh_interval_ms: 100,
-                snapshot_min_entries: 1_000_000,
+                snapshot_min_entries: plan.snapshot_min_entries,
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
                 disabled_tasks: curfew_model::command::DisabledTasks::NONE,

@@ -2,6 +2,7 @@
 //! changes, and a leadership transfer if the node is not fit to lead.
 
 mod purge;
+mod snapshots;
 
 use super::core::{ClusterCore, MakeInit};
 use super::leadership::disk_pace::DiskPace;
@@ -14,9 +15,8 @@ use curfew_model::codec;
 use curfew_model::command::{Command, Init, Outcome, PeriodicTask};
 use curfew_platform::clock::{BootTime, wait};
 use curfew_platform::random;
-use curfew_store::Stats;
-use openraft::async_runtime::WatchReceiver;
-use purge::{clean_from, purge_log};
+use purge::purge_log;
+use snapshots::snapshot_when_due;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,12 +25,6 @@ const CHECK_INTERVAL_MS: u64 = 200;
 /// How long the leader waits for the node that has formed the cluster, before it makes the first
 /// command itself, milliseconds.
 const FORMER_SILENT_MAX_MS: u64 = 5_000;
-
-/// A snapshot is due when the log has this many bytes more than at the last one, whatever the number
-/// of entries. For a larger state, the log must also be as long as the last snapshot.
-const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
-/// The same on a disk with little free space.
-const SCARCE_LOG_BYTES_MIN: u64 = 8 << 20;
 
 /// How old the last entry may be before the leader writes another one that only carries the time,
 /// milliseconds (a day). After a restart, a cluster without recent entries looks as if it had been
@@ -208,53 +202,6 @@ async fn record_time(core: &ClusterCore) {
     };
     if is_due && let Err(error) = core.writes.carry_time().await {
         tracing::debug!(%error, "the time was not recorded in the log; the leader will retry");
-    }
-}
-
-/// Triggers snapshots. openraft's own policy counts only entries, and would rewrite a large state
-/// too often. A snapshot is also due after a compromise, because the previous one still contains
-/// the stolen keys.
-async fn snapshot_when_due(local: &Local, last_snapshot: &mut Option<u64>) {
-    let Some(raft) = local.raft() else { return };
-    let (applied, snapshot) = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        (
-            metrics.last_applied.map_or(0, |at| at.index()),
-            metrics.snapshot.map_or(0, |at| at.index()),
-        )
-    };
-    let rows = {
-        let state = local.view.read();
-        state.active_sessions() + state.tombstones()
-    };
-    let settings = &local.settings;
-    let due = settings
-        .snapshot_min_entries
-        .max(rows.saturating_mul(settings.snapshot_state_share_percent) / 100);
-    let asked = last_snapshot.unwrap_or(0).max(snapshot);
-    let is_log_long = || {
-        let newest = local.store.snapshots.newest().map_or(0, |file| file.len());
-        local.store.log.bytes_after(asked) >= SNAPSHOT_LOG_BYTES_MIN.max(newest)
-    };
-    let frees_space = || {
-        let disk = &local.store.health;
-        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
-        let has_shrunk =
-            (local.store.snapshots.newest()).is_some_and(|file| file.is_oversized(rows_bytes));
-        let is_log_in_the_way = disk.is_space_scarce()
-            && local.store.log.bytes_after(snapshot) >= SCARCE_LOG_BYTES_MIN.max(rows_bytes);
-        disk.has_room_for_snapshot() && (has_shrunk || is_log_in_the_way)
-    };
-    let is_clean_due =
-        || clean_from(local).is_some_and(|clean| snapshot < clean && clean <= applied);
-    if applied >= asked + due
-        || applied > asked && (is_clean_due() || is_log_long() || frees_space())
-    {
-        *last_snapshot = Some(applied);
-        if let Err(error) = raft.trigger().snapshot().await {
-            tracing::warn!(%error, "the node could not request a snapshot");
-        }
     }
 }
 

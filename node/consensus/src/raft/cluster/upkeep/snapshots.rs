@@ -1,0 +1,106 @@
+//! Decides when to take a snapshot. openraft's own policy counts only entries, so it would rewrite a
+//! large or busy state too often.
+
+use super::purge::clean_from;
+use crate::raft::peers::local::Local;
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::BootTime;
+use curfew_store::Stats;
+use openraft::async_runtime::WatchReceiver;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::upkeep";
+
+/// A snapshot is due when the log has grown by this many bytes or by the size of the last snapshot,
+/// whichever is larger, regardless of the number of entries.
+const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
+/// The same threshold when disk space is low.
+const SCARCE_LOG_BYTES_MIN: u64 = 8 << 20;
+/// Write rates above this don't make the entry count trigger snapshots more often, because a
+/// snapshot competes with the writes for CPU and disk. The byte thresholds still bound the log.
+const COUNTED_ENTRIES_PER_MS: u64 = 2;
+
+/// When this process last requested a snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct SnapshotRequest {
+    index: LogIndex,
+    at: BootTime,
+}
+
+/// Requests a snapshot if one is due. That is also the case after a compromise, because the previous
+/// snapshot still contains the stolen keys.
+pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotRequest>) {
+    let Some(raft) = local.raft() else { return };
+    let (applied, snapshot) = {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        (
+            metrics.last_applied.map_or(0, |at| at.index()),
+            metrics.snapshot.map_or(0, |at| at.index()),
+        )
+    };
+    let rows = {
+        let state = local.view.read();
+        state.active_sessions() + state.tombstones()
+    };
+    let settings = &local.settings;
+    let due = settings
+        .snapshot_min_entries
+        .max(rows.saturating_mul(settings.snapshot_state_share_percent) / 100);
+    let asked = last.map_or(0, |last| last.index).max(snapshot);
+    let now = local.clock.boot();
+    let interval_ms = settings.snapshot_min_entries / COUNTED_ENTRIES_PER_MS;
+    let has_interval_passed = last.is_none_or(|last| now.ms_since(last.at) >= interval_ms);
+    let is_log_long = || {
+        let newest = local.store.snapshots.newest().map_or(0, |file| file.len());
+        local.store.log.bytes_after(asked) >= SNAPSHOT_LOG_BYTES_MIN.max(newest)
+    };
+    let frees_space = || {
+        let disk = &local.store.health;
+        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
+        let has_shrunk =
+            (local.store.snapshots.newest()).is_some_and(|file| file.is_oversized(rows_bytes));
+        let is_log_in_the_way = disk.is_space_scarce()
+            && local.store.log.bytes_after(snapshot) >= SCARCE_LOG_BYTES_MIN.max(rows_bytes);
+        disk.has_room_for_snapshot() && (has_shrunk || is_log_in_the_way)
+    };
+    let is_clean_due =
+        || clean_from(local).is_some_and(|clean| snapshot < clean && clean <= applied);
+    if applied >= asked + due && has_interval_passed
+        || applied > asked && (is_clean_due() || is_log_long() || frees_space())
+    {
+        *last = Some(SnapshotRequest {
+            index: applied,
+            at: now,
+        });
+        if let Err(error) = raft.trigger().snapshot().await {
+            tracing::warn!(target: LOG_TARGET, %error, "the node could not request a snapshot");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use curfew_platform::clock::Clock;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn write_burst_postpones_the_next_snapshot() {
+        let (clock, hands) = Clock::manual();
+        let node = TestNode::alone(Plan::new(1).clock(clock).snapshot_min_entries(20)).await;
+        let local = &node.cluster.0.local;
+        let newest = || Some(local.store.snapshots.newest()?.meta().last?.index);
+        node.start_sessions(20).await;
+        wait_for("the first snapshot", || newest().is_some()).await;
+        let (index, at) = (newest().unwrap(), local.clock.boot());
+
+        node.start_sessions(40).await;
+        hands.advance_ms(9);
+        let mut last = Some(SnapshotRequest { index, at });
+        snapshot_when_due(local, &mut last).await;
+        assert_eq!((last.unwrap().index, newest()), (index, Some(index)));
+
+        hands.advance_ms(1);
+        wait_for("the second snapshot", || newest() > Some(index)).await;
+    }
+}
