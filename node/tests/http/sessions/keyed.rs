@@ -348,6 +348,11 @@ fn repeated_creation_returns_the_same_api_key() {
     );
 
     let target = format!("/admin/v1/api-keys/{}", first.text_of("/api_key/id"));
+    // The node records the use in the background, which must not happen between the two rotations.
+    wait_until("the key's use is recorded", || {
+        let shown = node.ask("GET", &target, None).expect(200, "");
+        shown.body["api_key"]["last_used_at"].is_string()
+    });
     let rotate = |key: &str| {
         node.keyed(
             "POST",
