@@ -136,7 +136,6 @@ const fn timeout_ms(
 /// Runs until openraft stops.
 pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     let (me, mut timer) = (local.node_id(), ElectionTimer::new());
-    let mut is_starting = true;
     while let Some(seen) = local
         .read_raft_state(move |it| SeenState::new(it, me))
         .await
@@ -144,14 +143,9 @@ pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
         let unheard = seen.heard.map_or(Duration::ZERO, |heard| heard.elapsed());
-        // openraft elects a sole voter on its own timer. At startup, there is no need to wait for it.
-        let elects_itself =
-            seen.is_only_voter && !seen.is_leader && leadership.may_campaign(unheard);
-        if std::mem::take(&mut is_starting) && elects_itself {
-            let _ = raft.trigger().elect(false).await;
-        } else {
-            raft.runtime_config().elect(elects_itself);
-        }
+        // A single voter waits for no other node. openraft elects it, and waits for its disk.
+        raft.runtime_config()
+            .elect(seen.is_only_voter && !seen.is_leader && leadership.may_campaign(unheard));
         if seen.is_leader {
             let _ = raft.trigger().heartbeat().await;
         } else if !seen.is_only_voter {
