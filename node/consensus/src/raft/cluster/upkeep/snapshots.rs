@@ -30,12 +30,14 @@ pub(super) struct SnapshotRequest {
 /// snapshot still contains the stolen keys.
 pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotRequest>) {
     let Some(raft) = local.raft() else { return };
-    let (applied, snapshot) = {
+    let (applied, snapshot, slowest) = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
+        let matched = metrics.replication.iter().flat_map(|all| all.values());
         (
             metrics.last_applied.map_or(0, |at| at.index()),
             metrics.snapshot.map_or(0, |at| at.index()),
+            matched.map(|at| at.map_or(0, |at| at.index())).min(),
         )
     };
     let rows = {
@@ -50,6 +52,8 @@ pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotR
     let now = local.clock.boot();
     let interval_ms = settings.snapshot_min_entries / COUNTED_ENTRIES_PER_MS;
     let has_interval_passed = last.is_none_or(|last| now.ms_since(last.at) >= interval_ms);
+    // A member that is far behind catches up faster from a recent snapshot.
+    let is_member_behind = slowest.is_some_and(|matched| applied >= matched + due);
     let is_log_long = || {
         let newest = local.store.snapshots.newest().map_or(0, |file| file.len());
         local.store.log.bytes_after(asked) >= SNAPSHOT_LOG_BYTES_MIN.max(newest)
@@ -65,7 +69,7 @@ pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotR
     };
     let is_clean_due =
         || clean_from(local).is_some_and(|clean| snapshot < clean && clean <= applied);
-    if applied >= asked + due && has_interval_passed
+    if applied >= asked + due && (has_interval_passed || is_member_behind)
         || applied > asked && (is_clean_due() || is_log_long() || frees_space())
     {
         *last = Some(SnapshotRequest {
@@ -82,6 +86,7 @@ pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotR
 mod tests {
     use super::*;
     use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::test_store::SyncGate;
     use curfew_platform::clock::Clock;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,5 +107,23 @@ mod tests {
 
         hands.advance_ms(1);
         wait_for("the second snapshot", || newest() > Some(index)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn snapshots_are_not_postponed_while_a_member_is_behind() {
+        let (clock, _hands) = Clock::manual();
+        let node = TestNode::alone(Plan::new(1).clock(clock).snapshot_min_entries(20)).await;
+        let disk = SyncGate::open();
+        let member = TestNode::joining(Plan::new(2).syncer(disk.clone()), &node).await;
+        node.add_learner(&member).await;
+        disk.shut(true);
+        let snapshots = &node.cluster.0.local.store.snapshots;
+        let newest = || Some(snapshots.newest()?.meta().last?.index);
+        for _ in 0..2 {
+            let previous = newest();
+            node.start_sessions(25).await;
+            wait_for("another snapshot", || newest() > previous).await;
+        }
+        disk.shut(false);
     }
 }
