@@ -11,9 +11,9 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -112,6 +112,48 @@ fn no_copied_disk_revives_a_session() {
                 .is_no("session_revoked")
         )
     });
+}
+
+/// With this disk, the node is the only voter, so it elects itself before the others can reject it.
+#[test]
+fn node_with_a_disk_from_before_the_cluster_grew_stops_serving() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("disk_of_sole_voter", 1).spares(2));
+    let client = cluster.client("test");
+    let session = client.start_with_retry(1, "ann");
+    cluster.kill(1);
+    copy(&cluster, 1, "alone");
+    cluster.start(1);
+    cluster.fresh(&[1]);
+    for node in [2, 3] {
+        cluster.start(node);
+        facts::add_member(&cluster, 1, node);
+        let path = format!("/admin/v1/cluster/members/{node}/promote");
+        facts::wait_for("the node is promoted", || {
+            client.admin(1, "POST", &path, Some(&json!({}))).ok()
+        });
+    }
+    is_known(&cluster, 1);
+    client.revoke_with_retry(2, &session);
+
+    stop(&cluster, &[1, 2, 3]);
+    put_back(&cluster, 1, "alone");
+    cluster.start(1);
+    cluster.fresh(&[1]);
+    cluster.start(2);
+    cluster.start(3);
+    is_refused(&cluster, 1, "has an older disk");
+    assert!(serves_not(
+        &cluster,
+        &client.clone().without_retries(),
+        1,
+        &session
+    ));
+    cluster.fresh(&[2, 3]);
+    assert!(
+        client
+            .authenticate(2, &session, ReadLevel::Strict)
+            .is_no("session_revoked")
+    );
 }
 
 /// Only the state digest can detect corruption that leaves every checksum valid.

@@ -67,7 +67,7 @@ pub struct KnownDisk {
 impl KnownDisk {
     /// Whether a disk with these facts was restored from an older copy.
     #[must_use]
-    pub(crate) fn is_ahead_of(&self, facts: &DiskFacts) -> bool {
+    pub fn is_ahead_of(&self, facts: &DiskFacts) -> bool {
         let last = self.starts.recent.last();
         facts.last < self.acknowledged
             || last.is_some_and(|last| !facts.starts.contains(self.starts.count, *last))

@@ -255,6 +255,11 @@ impl Cluster {
         self.0.local.member_protocols()
     }
 
+    #[cfg(test)]
+    pub(crate) fn local(&self) -> &crate::raft::peers::local::Local {
+        &self.0.local
+    }
+
     /// Why the data of this node contradicts the cluster, and what to do; `None` if it does not.
     /// Such a node serves nothing.
     #[must_use]

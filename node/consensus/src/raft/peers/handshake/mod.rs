@@ -5,19 +5,22 @@
 //! with a different UUID or key is rejected, because an empty disk under an old ID must not vote or
 //! count toward a quorum, and the cluster secret alone does not grant membership (G1).
 
+mod disk_check;
+
 use super::distance::{EARTH_MS, slack_ms};
 use super::known_peers::Announced;
 use super::local::Local;
 use super::tls::Secured;
 use super::wire::{
-    ConnectionKind, DISKS_SINCE, DiskReport, FRAME_MAX_BYTES, Frames, Hello, Needs, PeerVerdict,
-    Proof, WireError, frames, receive, send, within,
+    ConnectionKind, FRAME_MAX_BYTES, Frames, Hello, Needs, PeerVerdict, Proof, WireError, frames,
+    receive, send, within,
 };
 use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
 use curfew_model::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::random;
+use disk_check::DiskCheck;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 
@@ -178,6 +181,7 @@ async fn initiate(
     let round_trip_us = local.clock.boot().us_since(sent);
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
+    let disks = DiskCheck::begin(local, theirs.node_id);
     let mut transcript = Transcript::new(&binding, &mine, &theirs);
     let proof: Proof = receive(&mut frames).await?;
     if !key.verify(&transcript.and(ANSWERS, &proof.needs), &proof.tag) {
@@ -196,7 +200,7 @@ async fn initiate(
         },
     )
     .await?;
-    compare_disks(local, &mut frames, &mine, &theirs).await?;
+    disks.exchange(&mut frames, &mine, &theirs).await?;
     if let PeerVerdict::Refused(why) = receive(&mut frames).await? {
         // The restored node at a member's address may have any node ID.
         if why.contains(WAS_REPLACED)
@@ -243,6 +247,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     send(&mut frames, &mine).await?;
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
+    let disks = DiskCheck::begin(local, theirs.node_id);
     let mut transcript = Transcript::new(&binding, &theirs, &mine);
     let needs = needed_secrets(local);
     let tag = key.prove(&transcript.and(ANSWERS, &needs));
@@ -259,7 +264,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
         return Err(unproven(&theirs));
     }
     local.note_cluster(theirs.cluster, false);
-    compare_disks(local, &mut frames, &mine, &theirs).await?;
+    disks.exchange(&mut frames, &mine, &theirs).await?;
     let facts = own_facts(local, needs);
     match check_peer(local, &facts, &theirs, &proof.needs).await {
         Ok(()) => send(&mut frames, &PeerVerdict::Welcome(())).await?,
@@ -288,35 +293,6 @@ async fn check_peer(
     }
     evaluate(me, theirs, needs, known(local, theirs.node_id))?;
     local.admit_disk(theirs.node_id).await
-}
-
-/// Both sides exchange what they know about their disks. Each side has proven its identity, so the
-/// other side relies on the facts.
-async fn compare_disks(
-    local: &Local,
-    frames: &mut Frames,
-    mine: &Hello,
-    theirs: &Hello,
-) -> Result<(), WireError> {
-    if mine.protocol.min(theirs.protocol) < DISKS_SINCE {
-        return Ok(());
-    }
-    let own = local.disk_facts();
-    send(
-        frames,
-        &DiskReport {
-            own: own.clone(),
-            yours: local.disks.known(theirs.node_id),
-        },
-    )
-    .await?;
-    let report: DiskReport = receive(frames).await?;
-    if mine.cluster.is_some() && mine.cluster == theirs.cluster {
-        local
-            .disks
-            .hear(theirs.node_id, &report.own, report.yours, &own);
-    }
-    Ok(())
 }
 
 /// Checks that the hello names the key that the peer uses for TLS. So the hello is bound to that
