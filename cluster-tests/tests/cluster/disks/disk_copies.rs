@@ -154,6 +154,14 @@ fn node_with_a_disk_from_before_the_cluster_grew_stops_serving() {
             .authenticate(2, &session, ReadLevel::Strict)
             .is_no("session_revoked")
     );
+
+    facts::wait_for("the node has recorded the rollback", || {
+        let history = std::fs::read_to_string(cluster.data_dir(1).join("history")).ok()?;
+        history.contains("has an older disk").then_some(())
+    });
+    stop(&cluster, &[1, 2, 3]);
+    cluster.start(1);
+    is_refused(&cluster, 1, "has an older disk");
 }
 
 /// Only the state digest can detect corruption that leaves every checksum valid.

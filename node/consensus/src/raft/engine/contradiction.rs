@@ -2,7 +2,7 @@
 //! restored from copies and another majority continues from an older state. Such a node must stop
 //! serving (G5).
 
-use curfew_model::domain::{ClusterId, LogIndex, NodeId};
+use curfew_model::domain::{ClusterId, LogIndex};
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -74,17 +74,6 @@ impl Contradiction {
             "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
              node no longer serves requests. Stop it, and join it to the new cluster with an empty \
              data directory. If the replacement was a mistake, {undo}, and then restart this node"
-        ));
-    }
-
-    /// Fences this node because its disk predates a member that is still running. The rollback may
-    /// be intentional, so this lasts only until the process exits.
-    pub(crate) fn forgot_member(&self, member: NodeId) {
-        self.stop(&format!(
-            "this node has an older disk than node {member} remembers, from before that node joined, \
-             so it no longer serves requests. Remove it from the cluster, empty its data directory, \
-             and add it under a new ID. To continue from this disk instead, which loses all later \
-             writes and revocations, stop all other nodes permanently, and then restart this node"
         ));
     }
 

@@ -50,7 +50,10 @@ impl<'a> DiskCheck<'a> {
             .as_ref()
             .is_some_and(|it| self.shows_split_brain(it))
         {
-            self.local.contradiction.forgot_member(self.peer);
+            let (me, peer) = (self.local.node_id(), self.peer);
+            self.local.contradiction.found(&format!(
+                "node {me} has an older disk than node {peer} remembers"
+            ));
         }
         // Replication continues on other connections, so the peer may have acknowledged more entries
         // since it wrote its report. That must not count as a rollback.

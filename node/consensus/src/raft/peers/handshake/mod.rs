@@ -284,7 +284,11 @@ async fn check_peer(
     needs: &Needs,
 ) -> Result<(), String> {
     if let Some(why) = local.contradiction.why() {
-        return Err(why.to_owned());
+        // The peer shows this text, where "this node" alone would seem to mean the peer.
+        return Err(format!(
+            "node {} reports about itself: \"{why}\"",
+            local.node_id()
+        ));
     }
     if let Some(old) = theirs.cluster.filter(|id| local.replaces(*id)) {
         return Err(format!(
