@@ -9,6 +9,7 @@
 //! 3. Two disks are restored from simultaneous copies, and their nodes continue. The third node,
 //!    whose disk is newer than both, stops serving and reports how to fix the problem.
 
+use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -162,6 +163,25 @@ fn node_with_a_disk_from_before_the_cluster_grew_stops_serving() {
     stop(&cluster, &[1, 2, 3]);
     cluster.start(1);
     is_refused(&cluster, 1, "has an older disk");
+
+    cluster.kill(1);
+    let mut recover = Command::new(binary::with_faults());
+    recover
+        .args(["recover", "quorum", "--yes", "--config"])
+        .arg(cluster.config_file(1))
+        .arg("--data-dir")
+        .arg(cluster.data_dir(1));
+    assert!(
+        binary::start(&mut recover)
+            .unwrap()
+            .wait()
+            .unwrap()
+            .success()
+    );
+    cluster.start(1);
+    facts::wait_for("the recovered node is ready", || {
+        cluster.readyz(1).filter(|it| it.status == 200)
+    });
 }
 
 /// Only the state digest can detect corruption that leaves every checksum valid.

@@ -133,15 +133,15 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
         .filter(|(id, _)| *id != node_id)
         .map(|(id, member)| (*id, member.peer.clone()))
         .collect();
-    if others.is_empty() && plan.before.is_none() {
+    let history = opened.history.read();
+    if others.is_empty() && plan.before.is_none() && history.contradiction.is_none() {
         return Err(refuse(
             "belongs to a cluster with a single node, which does not need quorum recovery: start the node",
         ));
     }
-    let replaces = opened.history.read().replaces;
     Ok(Remains {
         plan,
-        replaces,
+        replaces: history.replaces,
         dropped: None,
         node_id,
         last,
