@@ -493,10 +493,6 @@ impl PeerClient {
         file: SnapshotFile,
     ) -> Result<VoteOf<Engine>, WireError> {
         const { assert!(SNAPSHOT_CHUNK_BYTES < FRAME_MAX_BYTES) };
-        let _keeps_the_log = self
-            .local
-            .snapshot_receivers
-            .enter(&self.local.clock, self.target);
         let mut frames = dial(
             &self.local,
             Some(self.target),
@@ -505,6 +501,11 @@ impl PeerClient {
         )
         .await?
         .frames;
+        // Register only after connecting, so that no log is retained for a member that is down.
+        let _keeps_the_log = self
+            .local
+            .snapshot_receivers
+            .enter(&self.local.clock, self.target);
         let bytes = file.len();
         let step_ms = snapshot_step_ms(bytes);
         send(

@@ -155,6 +155,28 @@ mod tests {
         }
     }
 
+    /// The leader keeps trying to send this member a snapshot.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn log_is_not_retained_for_an_unreachable_member() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let member = TestNode::joining(Plan::new(2).on(&runtime), &leader).await;
+        leader.add_learner(&member).await;
+        let _stopped = member.stop(runtime).await;
+        let log = &leader.cluster.local().store.log;
+        for _ in 0..4 {
+            leader.start_sessions(5).await;
+            let written = leader.cluster.applied();
+            leader.cluster.snapshot().await.expect("a snapshot");
+            wait_for("the log is purged", || {
+                log.state()
+                    .last_purged
+                    .is_some_and(|at| at.index >= written)
+            })
+            .await;
+        }
+    }
+
     /// The leader takes two more snapshots while the member installs the first one.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn returning_member_needs_one_snapshot() {
