@@ -34,6 +34,8 @@ pub enum LinkState {
     CutFirstAbove(usize),
     /// Forwards everything, this many milliseconds late.
     Delay(u64),
+    /// Limits what goes up on each connection to this many bytes per millisecond.
+    ThrottleUp(u32),
     /// Delays what goes down more and more: by this percentage of the time since the state was set.
     /// So the connection is never silent, but all data is old.
     StretchDown(u64),
@@ -305,6 +307,10 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
             }
             Some(Fate::Swallow) => Ok(()),
             Some(Fate::HandOn) => to.write_all(bytes),
+            Some(Fate::Throttle(rate)) => bytes.chunks(1_500).try_for_each(|packet| {
+                crate::clock::park(Duration::from_millis(packet.len() as u64) / rate);
+                to.write_all(packet)
+            }),
             Some(Fate::HandOnWithTheRest) => {
                 to.write_all(&with_what_waits(bytes, &from, &mut buffer))
             }
@@ -374,6 +380,8 @@ enum Fate {
     /// They must wait for at least this time.
     NotYet(Duration),
     HandOn,
+    /// They are forwarded at this many bytes per millisecond.
+    Throttle(u32),
     HandOnWithTheRest,
     Swallow,
 }
@@ -433,6 +441,7 @@ fn fate(
             continue;
         }
         return Some(match (state, way) {
+            (LinkState::ThrottleUp(rate), Way::Up) => Fate::Throttle(rate),
             (LinkState::Cut, _)
             | (LinkState::DropUp, Way::Up)
             | (LinkState::DropDown, Way::Down) => {

@@ -179,6 +179,8 @@ impl CheckedCluster<'_> {
         match self.status.leader.and(self.status.failure_tolerance) {
             // A leader that does not know the time is not named. Each member reports that cause.
             None if self.status.members.iter().any(lacks_the_time) => [None, None],
+            // Neither is a disputed leader.
+            None if self.status.members.iter().any(is_disputed) => [None, None],
             None => [Some(self.no_leader()), None],
             Some(spare) => [self.down(spare), self.behind()],
         }
@@ -281,6 +283,13 @@ impl CheckedCluster<'_> {
     fn restarts(&self) -> impl Iterator<Item = String> {
         let silent = self.status.members.iter().filter(|it| !answers(it));
         silent.map(|member| {
+            let id = member.node_id;
+            // The `peers` condition lists each rejected handshake after the node's ID.
+            let label = format!("node {id}: ");
+            let mut reports = self.status.members.iter().filter_map(|other| failure(other, "peers"));
+            if reports.any(|report| report.contains(&label)) {
+                return format!("Node {id} is running, but can't take part in the cluster. The `node_not_reached` finding gives the cause and the fix.");
+            }
             let place = match self.has_details {
                 true => format!("`{}`", member.peer),
                 false => "it".to_owned(),
@@ -337,8 +346,13 @@ impl CheckedCluster<'_> {
                 ),
                 "data" => (
                     Check::NodeNotReady,
-                    "has data that is inconsistent with the cluster",
-                    NOT_READY,
+                    "disagrees with other nodes about the state",
+                    "The node can't accept logins, validate sessions, or write backups.",
+                ),
+                "replication" => (
+                    Check::NodeBehind,
+                    "reports that replication is stalled",
+                    "The node that is behind can't validate sessions, and the cluster can tolerate fewer node failures.",
                 ),
                 "clock" if lacks_the_time(member) => (
                     Check::NodeNotReady,
@@ -379,8 +393,9 @@ impl CheckedCluster<'_> {
                 finding
                     .step(self.says(id, why))
                     .steps(
-                        self.restarts()
-                            .filter(|_| name == "clock" && lacks_the_time(member)),
+                        self.restarts().filter(|_| {
+                            name == "data" || name == "clock" && lacks_the_time(member)
+                        }),
                     )
                     .steps(same_secret.filter(|_| name == "peers"))
                     .steps(self.other_tasks(why).filter(|_| name == "tasks")),
@@ -521,6 +536,10 @@ fn few_places(places: u64) -> Finding {
 /// Why this condition of the member does not hold.
 fn failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {
     member.health.as_ref()?.failing.get(condition)
+}
+
+fn is_disputed(member: &MemberStatus) -> bool {
+    failure(member, "data").is_some()
 }
 
 fn lacks_the_time(member: &MemberStatus) -> bool {

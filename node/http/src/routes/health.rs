@@ -217,9 +217,9 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         ),
         Condition::needed(
             "data",
-            cluster.contradiction().map_or_else(
+            cluster.data_problem().map_or_else(
                 || Ok("this node's data is consistent with the cluster".to_owned()),
-                |why| Err(why.to_owned()),
+                Err,
             ),
         ),
         Condition::needed(
@@ -277,6 +277,8 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     ];
     let disabled = shared.actors.disabled_tasks().warning();
     conditions.extend(disabled.map(|why| Condition::wanted("tasks", Err(why))));
+    let stall = cluster.replication_problem();
+    conditions.extend(stall.map(|reason| Condition::wanted("replication", Err(reason))));
     let other = cluster.other_cluster().map(|other| other.to_string());
     conditions.extend(other.map(|why| Condition::wanted("one_cluster", Err(why))));
     conditions

@@ -57,6 +57,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
          application behavior, atomic hash updates, provider lifetime caps, refresh token rotation, \
          the XXH3 state digest",
     ),
+    (
+        DIGEST_VOTE_LEVEL,
+        "digest comparisons between voters, progress reports and conflict hints in replication",
+    ),
 ];
 
 /// Releases up to this level do not record the level of a cluster, and their records do not name it.
@@ -86,6 +90,10 @@ pub const ROTATION_LEVEL: u32 = 23;
 pub const DIRECT_USE_LEVEL: u32 = 23;
 /// From this level on, the state digest uses XXH3 instead of SHA-256.
 pub const FAST_DIGEST_LEVEL: u32 = 23;
+/// From this level on, any member can ask a voter for its state digest.
+pub const DIGEST_VOTE_LEVEL: u32 = 24;
+/// From this level on, replication uses progress reports and conflict hints.
+pub const PROGRESS_LEVEL: u32 = 24;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

@@ -162,7 +162,11 @@ async fn https_needs_a_trusted_certificate_for_the_name() {
     let ca = CertifiedIssuer::self_signed(ca, ca_key).unwrap();
     let own = CertificateParams::new(["crm.test".to_owned()]).unwrap();
     let chain = vec![own.signed_by(&key, &ca).unwrap().der().clone()];
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ServerConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("a supported version")
+        .with_no_client_auth();
     let config = config.with_single_cert(chain, key.serialize_der().try_into().unwrap());
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

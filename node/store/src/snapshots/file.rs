@@ -75,7 +75,10 @@ impl SnapshotFile {
 
     /// Detects damage to a file that this node has written or verified. The trailer's checksum
     /// covers every row, so this doesn't need to parse the rows, and is much faster. Blocking.
-    pub(super) fn verify_checksum(&self) -> Result<(), StoreError> {
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or damaged.
+    pub fn verify_checksum(&self) -> Result<(), StoreError> {
         let check = || {
             let mut reader = buffered(self.reader());
             let (meta, crc) = read_header(&mut reader)?;

@@ -13,6 +13,7 @@ use super::disk;
 use super::entry::LogPos;
 use super::error::{OpenError, StoreError};
 use super::health::{Health, Stats};
+use super::maintenance::free_bytes;
 use super::row::SnapshotMeta;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -26,6 +27,8 @@ const LOG_TARGET: &str = "curfew_consensus::store::snapshots";
 const ENDING: &str = "snap";
 /// The largest snapshot that is received: 256 GiB.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
+/// The free space that installing a snapshot must leave for the log and sled's overhead.
+const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
 
 /// The snapshots of this store. All clones share them.
 #[derive(Clone)]
@@ -109,6 +112,22 @@ impl Snapshots {
             received: 0,
             snapshots: self.clone(),
         })
+    }
+
+    /// How many more free bytes the disk needs to receive the rest of a snapshot and install it.
+    #[must_use]
+    pub fn missing_space(&self, total_bytes: u64, received_bytes: u64) -> u64 {
+        let health = &self.0.health;
+        // If the old and the new tables don't both fit, the old ones are deleted first.
+        let tables_growth = total_bytes
+            .saturating_add(total_bytes / 4)
+            .saturating_sub(Stats::get(&health.stats().tables_bytes));
+        let free = free_bytes(self.0.directory.path()).unwrap_or_else(|_| health.free_space());
+        total_bytes
+            .saturating_sub(received_bytes)
+            .saturating_add(tables_growth)
+            .saturating_add(INSTALL_MARGIN_BYTES)
+            .saturating_sub(free)
     }
 
     /// Removes the snapshots that end before `index`, if there is a newer one.

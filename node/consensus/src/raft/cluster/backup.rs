@@ -2,6 +2,7 @@
 //! building the membership of a restored one.
 
 use super::handle::Cluster;
+use crate::machine;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
 use crate::raft::peers::former_cluster::{OldCluster, OtherCluster};
 use crate::raft::peers::local::Advertised;
@@ -62,12 +63,13 @@ impl Cluster {
         }
     }
 
-    /// Builds a snapshot of everything that this node has applied, unless such a snapshot exists.
+    /// Builds a snapshot of everything that this node has applied, unless an intact one exists.
     /// For a large state, this takes minutes.
     ///
     /// # Errors
     /// A sentence for the operator.
     pub async fn new_snapshot(&self, within: Duration) -> Result<SnapshotFile, String> {
+        self.data_problem().map_or(Ok(()), Err)?;
         let raft = self
             .0
             .local
@@ -75,15 +77,18 @@ impl Cluster {
             .cloned()
             .ok_or("Raft is still starting")?;
         let wanted = self.applied();
-        let built = || {
-            self.0
-                .local
-                .store
-                .snapshots
-                .newest()
-                .filter(|file| file.meta().last.is_some_and(|last| last.index >= wanted))
+        let built = async || {
+            let newest = self.0.local.store.snapshots.newest();
+            let file =
+                newest.filter(|file| file.meta().last.is_some_and(|last| last.index >= wanted))?;
+            let verified = machine::spawn_blocking(move || file.verify_checksum().map(|()| file));
+            let report = |error: &_| {
+                let message = "this node's snapshot is damaged and is being rebuilt";
+                self.0.local.warn_of_peer("", &format!("{error}"), message);
+            };
+            verified.await.ok()?.inspect_err(report).ok()
         };
-        if let Some(file) = built() {
+        if let Some(file) = built().await {
             return Ok(file);
         }
         let deadline = Deadline::after(within);
@@ -105,7 +110,7 @@ impl Cluster {
                 .map_err(|error| error.to_string())?;
             let next = Deadline::after(pause);
             while !next.has_passed() && !deadline.has_passed() {
-                if let Some(file) = built() {
+                if let Some(file) = built().await {
                     return Ok(file);
                 }
                 wait::sleep(CHECK_INTERVAL).await;

@@ -267,6 +267,29 @@ impl Cluster {
         self.0.local.contradiction.why()
     }
 
+    /// Which nodes disagree with this node's state, if no majority has decided yet.
+    #[must_use]
+    pub fn dispute(&self) -> Option<String> {
+        self.0.local.dispute.describe()
+    }
+
+    /// Why this node's data must not be served or backed up: a contradiction or a dispute.
+    #[must_use]
+    pub fn data_problem(&self) -> Option<String> {
+        let contradiction = self.contradiction().map(str::to_owned);
+        contradiction.or_else(|| self.dispute())
+    }
+
+    /// Why this node can't catch up or, on the leader, why other members can't.
+    #[must_use]
+    pub fn replication_problem(&self) -> Option<String> {
+        let local = &self.0.local;
+        let is_follower = |id| local.is_leader() && local.member(id).is_some();
+        local
+            .stalls
+            .describe(|id| id == local.node_id() || is_follower(id))
+    }
+
     /// Whether this node belongs to a cluster with other nodes; `None` before it knows its members.
     #[must_use]
     pub fn has_other_members(&self) -> Option<bool> {

@@ -5,7 +5,7 @@ use crate::raft::peers::calls::Calls;
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::ConnectionKind;
-use curfew_model::domain::{LogIndex, NodeId};
+use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::ticks;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -31,7 +31,7 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
         let pong = calls.ping(id).await;
         let place = pong.and_then(|pong| pong.place);
         local.known_peers.note_place(id, place);
-        renew_spares(&local, id, pong.map(|pong| pong.durable_index)).await;
+        renew_spares(&local, id, pong.is_some()).await;
         id
     };
     while !local.is_draining() {
@@ -52,16 +52,16 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
     }
 }
 
-/// Opens the spare connections that a voter lacks. `reported` is `None` if the ping failed: those that
-/// it has may then have died unnoticed.
-async fn renew_spares(local: &Local, id: NodeId, reported: Option<LogIndex>) {
+/// Opens the spare connections that a voter lacks. After a failed ping, it closes the existing ones,
+/// because they may have died unnoticed.
+async fn renew_spares(local: &Local, id: NodeId, is_reachable: bool) {
     let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US)
         || local.round_trips.us_to(id) >= Some(CLEARLY_FAR_US);
-    let wanted = reported.filter(|_| is_far && local.is_voter());
-    let (Some(reported), Some(member)) = (wanted, local.member(id)) else {
+    let is_wanted = is_reachable && is_far && local.is_voter();
+    let Some(member) = local.member(id).filter(|_| is_wanted) else {
         return local.spares.keep(|other| other != id);
     };
-    let missing = 0..local.spares.note_reported(id, reported);
+    let missing = 0..local.spares.missing(id);
     let dial = |_| dial_member(local, id, &member.peer, ConnectionKind::Appends(()));
     for frames in join_all(missing.map(dial)).await.into_iter().flatten() {
         local.spares.add(id, frames);

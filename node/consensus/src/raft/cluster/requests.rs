@@ -4,6 +4,7 @@ use super::clock_recovery;
 use super::core::ClusterCore;
 use super::membership_error::MembershipError;
 use super::outage;
+use crate::raft::peers::comparison;
 use crate::raft::peers::join::Decision;
 use crate::raft::peers::requests::Handler;
 use crate::raft::peers::wire::{Answered, Hello, Newcomer, PeerRequest};
@@ -25,6 +26,9 @@ impl Handler for ClusterCore {
             PeerRequest::ReadIndex(asked) => self.reads.rounds.respond(from, &asked, None).await,
             PeerRequest::PairRead((asked, vote)) => {
                 self.reads.rounds.respond(from, &asked, Some(vote)).await
+            }
+            PeerRequest::Digest(request) => {
+                comparison::respond(&self.local, &self.reads.rounds.applied, request).await
             }
             PeerRequest::LeaderState(()) => self.reads.rounds.respond_state(),
             PeerRequest::Propose(requests) if requests.is_empty() => {

@@ -17,6 +17,7 @@ use crate::raft::engine::recovered::Recovered;
 use crate::raft::engine::state_machine::{AppliedIndex, Listener, StateMachine};
 use crate::raft::engine::types::{decode_membership, member_ids};
 use crate::raft::peers::calls::Calls;
+use crate::raft::peers::comparison;
 use crate::raft::peers::local::{ConsensusSettings, Local};
 use crate::raft::peers::network::Network;
 use crate::raft::peers::server::{self, PeerServer};
@@ -122,6 +123,7 @@ impl Cluster {
         tokio::spawn(watch_leader(core.changes.leadership.clone()));
         tokio::spawn(timers::run(local.clone(), core.changes.leadership.clone()));
         tokio::spawn(keep_write_lease(local.clone(), core.writes.clone()));
+        tokio::spawn(comparison::run(local.clone(), calls.clone()));
         tokio::spawn(pings::run(local, calls));
         tokio::spawn(announce::run(core.changes.announcer.clone()));
         tokio::spawn(upkeep::record_when_due(core.clone()));
@@ -217,8 +219,8 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
         snapshot_policy: SnapshotPolicy::Never,
         // openraft purges nothing by itself; the module `purge` does.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // A leader that resumed its leadership after a restart could lead with a stale committed
-        // marker.
+        // A restarted leader would campaign immediately, without a pre-vote, and before any member
+        // could report that its disk was rolled back.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         ..timers::engine_timers(settings)

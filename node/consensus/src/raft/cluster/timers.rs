@@ -1,9 +1,5 @@
-//! Sends the leader's heartbeats, and starts elections.
-//!
-//! openraft cannot change its timers at runtime, and it also uses them as timeouts: it cancels a
-//! heartbeat after one heartbeat interval, and a vote after the minimum election timeout. It is
-//! therefore configured with values that are long enough for any geographic distance, and this
-//! module decides when to act.
+//! Starts elections. openraft cannot change its election timeout at runtime, so this module decides
+//! when to campaign, based on the measured round-trip times.
 
 use super::leadership::Leadership;
 use crate::raft::engine::types::{Engine, to_vote};
@@ -19,6 +15,9 @@ use std::time::Duration;
 
 /// The lease that lets a heartbeat or a vote travel round the earth, milliseconds.
 const EARTH_LEASE_MS: u64 = 450;
+/// How long a sole voter waits at startup, so that other nodes can report a rollback of its disk.
+const SOLE_VOTER_WAIT: Duration = Duration::from_millis(150);
+
 /// How many round trips a new leader needs until the others are fresh: the pre-vote, the vote, four for
 /// the search in their logs, its first entry, and two for a read.
 const TAKE_OVER_ROUND_TRIPS: u64 = 9;
@@ -31,7 +30,7 @@ pub(crate) fn engine_timers(settings: &ConsensusSettings) -> Config {
     let (min, max) = (settings.election_min_ms, settings.election_max_ms);
     let lease = (max + min).min(EARTH_LEASE_MS).max(max);
     Config {
-        heartbeat_interval: (lease.min(EARTH_LEASE_MS) - 2).max(settings.heartbeat_ms),
+        heartbeat_interval: settings.heartbeat_ms,
         election_timeout_min: lease - 1,
         election_timeout_max: lease,
         enable_elect: false,
@@ -143,12 +142,15 @@ pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
         let unheard = seen.heard.map_or(Duration::ZERO, |heard| heard.elapsed());
-        // A single voter waits for no other node. openraft elects it, and waits for its disk.
+        // openraft elects a sole voter as soon as this is enabled.
+        let elects_itself =
+            seen.is_only_voter && !seen.is_leader && leadership.may_campaign(unheard);
+        let wait_left = SOLE_VOTER_WAIT.saturating_sub(timer.since.elapsed());
         raft.runtime_config()
-            .elect(seen.is_only_voter && !seen.is_leader && leadership.may_campaign(unheard));
-        if seen.is_leader {
-            let _ = raft.trigger().heartbeat().await;
-        } else if !seen.is_only_voter {
+            .elect(elects_itself && wait_left.is_zero());
+        if elects_itself && !wait_left.is_zero() {
+            pause = pause.min(wait_left);
+        } else if !seen.is_leader && !seen.is_only_voter {
             let left = timer.left(&local, &seen);
             if !left.is_zero() {
                 pause = pause.min(left);

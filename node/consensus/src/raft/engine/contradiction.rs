@@ -1,18 +1,17 @@
-//! Detects that this node's state contradicts the cluster's log. This happens when disks are
-//! restored from copies and another majority continues from an older state. Such a node must stop
-//! serving (G5).
+//! Stops a node whose data is proven to contradict the cluster, because a majority has a different
+//! state or because disks were restored from copies (G5). Also keeps the recent state digests.
 
+use crate::machine;
 use curfew_model::domain::{ClusterId, LogIndex};
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
-/// How many of the last entries the node remembers the digest of.
-const DIGESTS_KEPT: usize = 4_096;
-
+/// How many recent digests are kept. They must cover a round trip at the highest write rate.
+const DIGESTS_KEPT: usize = 16_384;
 /// What an operator does with such a node.
-const REMEDY: &str = "This node serves nothing more: remove it from the cluster, empty its data directory, and add it under a new id";
+const REMEDY: &str = "This node has stopped serving permanently: remove it from the cluster, move its data directory aside, and add it under a new ID";
 
 /// Whether this node has found a contradiction. All clones share it.
 #[derive(Clone)]
@@ -47,18 +46,29 @@ impl Contradiction {
         self.0.why.get().map(String::as_str)
     }
 
-    /// Records the contradiction permanently, so that it survives restarts.
+    /// Disables this node because of evidence that a disk was rolled back.
     pub(crate) fn found(&self, what: &str) {
-        let why = format!(
-            "the data of this node contradicts the cluster: {what}. Its disk or those of other members were put back from a copy. {REMEDY}"
-        );
+        self.disable(&format!(
+            "{what}. Its disk or those of other members were restored from a copy"
+        ));
+    }
+
+    /// Disables this node because a majority of the voters share a different digest at `index`.
+    pub(crate) fn outvoted(&self, index: LogIndex, majority: &str) {
+        self.disable(&format!(
+            "its state after log entry {index} differs from that of a majority of the voters \
+             ({majority}). Check this machine's memory and disk"
+        ));
+    }
+
+    /// Records the contradiction permanently, so that it survives restarts.
+    fn disable(&self, cause: &str) {
+        let why = format!("the data of this node contradicts the cluster: {cause}. {REMEDY}");
         if !self.stop(&why) {
             return;
         }
         let file = self.0.file.clone();
-        // Use a dedicated thread, because the disk may be slow and the caller may be on the Raft
-        // thread.
-        std::thread::spawn(move || {
+        machine::spawn_blocking(move || {
             if let Err(error) = file.change(|history| history.contradiction = Some(why)) {
                 tracing::error!(%error, "the node could not record that its data contradicts the cluster; do not start it again with this data");
             }
@@ -72,8 +82,8 @@ impl Contradiction {
         let _ = self.0.successor.set(successor);
         self.stop(&format!(
             "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
-             node no longer serves requests. Stop it, and join it to the new cluster with an empty \
-             data directory. If the replacement was a mistake, {undo}, and then restart this node"
+             node no longer serves requests. Stop it, move its data directory aside, and join it to \
+             the new cluster. If the replacement was a mistake, {undo}, and then restart this node"
         ));
     }
 
@@ -114,14 +124,18 @@ impl Contradiction {
         self.digests().back().map_or(0, |(index, _)| *index)
     }
 
-    /// Compares the state after an entry with that of the leader. `None` if this node does not
-    /// remember that entry.
-    pub(crate) fn agrees(&self, index: LogIndex, digest: [u8; 32]) -> Option<bool> {
+    /// The last applied entry, and the digest after it.
+    pub(crate) fn latest_digest(&self) -> Option<(LogIndex, [u8; 32])> {
+        self.digests().back().copied()
+    }
+
+    /// The digest after an entry, if this node has applied that entry recently.
+    pub(crate) fn digest_at(&self, index: LogIndex) -> Option<[u8; 32]> {
         let digests = self.digests();
         let at = digests
             .binary_search_by_key(&index, |(index, _)| *index)
             .ok()?;
-        digests.get(at).map(|(_, own)| *own == digest)
+        digests.get(at).map(|(_, digest)| *digest)
     }
 
     /// Forgets the digests, because a snapshot has replaced the state.

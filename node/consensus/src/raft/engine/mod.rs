@@ -1,6 +1,7 @@
 //! Connects openraft to the log and the state of this node.
 
 pub(crate) mod contradiction;
+pub(crate) mod dispute;
 pub(crate) mod dropped;
 pub(crate) mod failed_entry;
 pub(crate) mod log_storage;

@@ -178,5 +178,5 @@ impl Disks {
 }
 
 fn replace(node: NodeId) -> String {
-    format!("remove node {node}, empty its data directory, and add it under a new id")
+    format!("remove node {node}, move its data directory aside, and add it under a new ID")
 }

@@ -8,12 +8,14 @@ use super::distance::{RoundTrips, slack_ms, write_us};
 use super::former_cluster::{FormerCluster, OldCluster, OtherCluster};
 use super::known_peers::{Announced, KnownPeers, SnapshotReceivers};
 use super::peer_warnings::PeerWarnings;
+use super::replication::stalls::Stalls;
 use super::spares::Spares;
 use super::tls::Tls;
 use super::wire::{ClientEndpoints, Inherited, Place};
 use super::wire::{DISKS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::contradiction::Contradiction;
+use crate::raft::engine::dispute::Dispute;
 use crate::raft::engine::open_writes::OpenWrites;
 use crate::raft::engine::types::{Engine, Member, to_vote};
 use curfew_crypto::secret::SecretRing;
@@ -28,7 +30,7 @@ use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
@@ -126,6 +128,9 @@ pub(crate) struct Local {
     /// Whether openraft was told to shut down.
     pub(crate) is_stopped: AtomicBool,
     pub(crate) snapshot_receivers: SnapshotReceivers,
+    pub(crate) stalls: Stalls,
+    /// Log entries below this index are purged even if a member is still receiving them.
+    pub(crate) retention_floor: AtomicU64,
     pub(crate) known_peers: KnownPeers,
     pub(crate) backoff: Backoff,
     pub(crate) round_trips: RoundTrips,
@@ -134,6 +139,7 @@ pub(crate) struct Local {
     pub(crate) disks: Disks,
     /// Whether the data of this node contradicts the cluster.
     pub(crate) contradiction: Contradiction,
+    pub(crate) dispute: Dispute,
     /// The writes of this process whose callers wait.
     pub(crate) open_writes: Arc<OpenWrites>,
     pub(crate) former_cluster: FormerCluster,
@@ -167,6 +173,9 @@ impl Local {
             draining: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             snapshot_receivers: SnapshotReceivers::default(),
+            stalls: Stalls::default(),
+            retention_floor: AtomicU64::new(0),
+            dispute: Dispute::default(),
             known_peers: KnownPeers::default(),
             backoff: Backoff::default(),
             round_trips: RoundTrips::default(),
@@ -182,6 +191,18 @@ impl Local {
     pub(crate) fn warn_of_peer(&self, address: &str, reason: &str, what: &'static str) {
         self.peer_warnings
             .warn(self.clock.boot(), address, reason, what);
+    }
+
+    /// Logs and records why a member, which may be this node, can't catch up.
+    pub(crate) fn report_stall(&self, member: NodeId, reason: String) {
+        let address = self.member(member).unwrap_or_default().peer;
+        self.warn_of_peer(&address, &reason, "replication is stalled");
+        self.stalls.record(member, reason);
+    }
+
+    /// Whether this node's data is disputed or known to be wrong, and must not be served or copied.
+    pub(crate) fn is_data_suspect(&self) -> bool {
+        self.dispute.is_open() || self.contradiction.why().is_some()
     }
 
     pub(crate) fn node_id(&self) -> NodeId {

@@ -3,7 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod backoff;
 pub(crate) mod calls;
-mod commit_notices;
+pub(crate) mod comparison;
 pub(crate) mod disks;
 pub(crate) mod distance;
 pub(crate) mod former_cluster;

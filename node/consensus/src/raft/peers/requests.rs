@@ -138,10 +138,21 @@ async fn vote(local: &Local, ballot: VoteCall, pre: bool) -> Answered {
     let Some(raft) = local.raft() else {
         return refuse(REFUSED_UNAVAILABLE, "starting");
     };
+    // The target of a transfer campaigns in the term after that of the leader that chose it. A term
+    // has only one leader, so this identifies the leader whose lease the request may override.
+    let mut leadership_transfer_from = None;
+    if ballot.leadership_transfer {
+        let own = local
+            .read_raft_state(|state| to_vote(state.vote_ref()))
+            .await;
+        leadership_transfer_from = own
+            .filter(|own| own.committed && own.term + 1 == ballot.vote.term)
+            .map(from_vote);
+    }
     let request = VoteRequest {
         vote: from_vote(ballot.vote),
         last_log_id: ballot.last.map(log_id),
-        leadership_transfer: ballot.leadership_transfer,
+        leadership_transfer_from,
     };
     let voted = if pre {
         raft.pre_vote(request).await

@@ -5,11 +5,12 @@
 //! takes about 0.1 ms.
 
 use super::handshake::{Dialler, HANDSHAKE_TIMEOUT_MS, ProvenPeer, answer};
+use super::join;
 use super::local::Local;
+use super::replication::{append_receiver, snapshot_receiver};
 use super::requests::{self, Handler, in_same_cluster};
 use super::tls::Secured;
 use super::wire::{ConnectionKind, WireError, within};
-use super::{join, replication};
 use crate::machine::{self, BoundListener, TcpListener, TcpStream};
 use curfew_platform::clock::wait::sleep;
 use curfew_telemetry::names;
@@ -168,13 +169,14 @@ async fn connection<H: Handler>(
             "a peer connection was closed",
         );
     }
+    let protocol = hello.protocol.min(local.protocol());
     let served = match hello.connection_kind {
         ConnectionKind::Calls(()) => requests::serve(local, &server.handler, frames, hello).await,
         ConnectionKind::Appends(()) if in_same_cluster(local, &hello) => {
-            replication::appends(local, frames).await
+            append_receiver::serve(local, frames, protocol).await
         }
         ConnectionKind::Snapshot(()) if in_same_cluster(local, &hello) => {
-            replication::snapshot(local, frames).await
+            snapshot_receiver::serve(local, frames, protocol).await
         }
         _ => Err(WireError::Refused(
             "this node does not belong to the cluster yet".to_owned(),

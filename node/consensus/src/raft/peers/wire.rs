@@ -63,6 +63,8 @@ pub(crate) enum WireError {
     Decode(#[from] DecodeError),
     #[error("no answer within {0} ms")]
     TimedOut(u64),
+    #[error("the transfer made no progress for {0} ms; check the network and the receiver's disk")]
+    Stalled(u64),
     #[error("{0}")]
     Refused(String),
     /// The peer refuses this node, because the cluster has removed it.
@@ -233,6 +235,9 @@ tagged! {
         2 => Conflict(LogPos),
         /// The receiver knows a higher vote.
         3 => HigherVote(Vote),
+        /// Like `Conflict`, with positions in the receiver's log that shorten the leader's search.
+        /// Since protocol 24.
+        4 => ConflictWithHint((LogPos, Vec<LogPos>)),
     }
 }
 
@@ -310,7 +315,7 @@ pub(crate) struct Pong {
     pub(crate) vote: Option<Vote>,
     /// `None` while the node stops, or must not lead.
     pub(crate) place: Option<Place>,
-    /// The last entry that the node has both applied and synced.
+    /// The last entry that the node has both applied and synced. Only protocols 21 to 23 use it.
     pub(crate) durable_index: LogIndex,
 }
 
@@ -478,6 +483,14 @@ pub(crate) struct LeaderState {
     /// The digest of the state after that entry.
     pub(crate) digest: [u8; 32],
     pub(crate) disks: BTreeMap<NodeId, KnownDisk>,
+}
+
+/// Asks a voter for the digest of its state after a log entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct DigestRequest {
+    pub(crate) index: LogIndex,
+    /// The log index of the membership that the sender uses to count the responses.
+    pub(crate) membership_index: Option<LogIndex>,
 }
 
 /// A node that the leader is to add as a learner.
@@ -650,6 +663,7 @@ tagged! {
         31 => Ping(()),
         /// As `ReadIndex`, with the vote that the sender had after its read began.
         32 => PairRead((AskReadIndex, Vote)),
+        33 => Digest(DigestRequest),
     }
 }
 
@@ -675,6 +689,7 @@ impl PeerRequest {
             Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
             Self::Health(()) => Some(HEALTH_SINCE),
             Self::Ping(()) | Self::PairRead(_) => Some(DISTANCE_SINCE),
+            Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
             _ => None,
         }
     }
@@ -717,6 +732,8 @@ tagged! {
         /// `None` while the node starts or stops.
         30 => Health(Option<MemberHealth>),
         31 => Pong(Pong),
+        /// `None` if the node abstains, for example because it has not applied the entry.
+        33 => Digest(Option<[u8; 32]>),
     }
 }
 

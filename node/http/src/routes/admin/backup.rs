@@ -155,6 +155,8 @@ pub async fn begin_backup(
     // A cluster that has lost its majority needs a backup most of all.
     let is_current = cluster.barrier().await.is_ok();
     let snapshot = cluster.new_snapshot(SNAPSHOT_MAX).await?;
+    // A dispute may have begun while the snapshot was being built.
+    cluster.data_problem().map_or(Ok(()), Err)?;
     let header = BackupHeader {
         after: None,
         made_with: None,

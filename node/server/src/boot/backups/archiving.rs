@@ -118,12 +118,12 @@ impl Archiving {
         }
     }
 
-    /// Does nothing if the node is fenced or its data contradicts the cluster.
+    /// Does nothing if the node is fenced, or if its data is disputed or contradicts the cluster.
     async fn call(
         &self,
         step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,
     ) -> Result<(), String> {
-        if self.cluster.contradiction().is_some() {
+        if self.cluster.data_problem().is_some() {
             return Ok(());
         }
         let (archiver, now_ms) = (self.archiver.clone(), self.now_ms());

@@ -137,7 +137,7 @@ impl Membership {
         }
         if !hello.empty && hello.cluster != self.local.cluster_id() {
             return Err(MembershipError::Refused(format!(
-                "node {} is not empty: start it with an empty data directory",
+                "node {} is not empty: move its data directory aside and restart it",
                 new.node_id
             )));
         }
@@ -561,10 +561,7 @@ fn result_of_change(written: Result<Result<MembershipWritten, JoinError>, TimedO
 }
 
 fn refusal(
-    error: &ChangeMembershipError<
-        openraft::type_config::alias::CommittedLeaderIdOf<Engine>,
-        NodeId,
-    >,
+    error: &openraft::type_config::alias::ChangeMembershipErrorOf<Engine>,
 ) -> MembershipError {
     match error {
         ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {

@@ -75,7 +75,7 @@ pub(crate) async fn admit(
     let index = close(writes, invitation.id).await?;
     arrived.map(|new| (index, new)).ok_or_else(|| {
         MembershipError::Refused(format!(
-            "no empty node with node.id = {id} was admitted: start it with its settings and an empty data directory, then run this again. If it \
+            "no empty node with node.id = {id} was admitted: move its data directory aside, start it with its settings, then run this again. If it \
              runs, its log says why"
         ))
     })

@@ -102,11 +102,8 @@ impl Reads {
     /// How fresh this node is. The caller must take the reading before it reads the state, never
     /// after.
     pub(crate) fn freshness_at(&self, reading: ClockReading) -> Freshness {
-        // A node whose data contradicts the cluster knows nothing for sure.
         let lease = self.lease.load();
-        let lease = lease
-            .as_deref()
-            .filter(|_| self.local.contradiction.why().is_none());
+        let lease = lease.as_deref().filter(|_| !self.local.is_data_suspect());
         Lease::evaluate(lease, reading, self.max_staleness_ms())
     }
 

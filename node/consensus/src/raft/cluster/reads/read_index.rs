@@ -3,7 +3,7 @@
 //!
 //! If a follower and the leader form a majority, they establish the index between them
 //! (`pair_read.rs`). Otherwise, the leader asks openraft, always with the `ReadIndex` policy,
-//! because openraft's lease reads are not safe after a restart.
+//! because openraft's lease reads depend on clocks that never pause.
 
 use crate::machine;
 use crate::raft::cluster::monitor::OFFSET_AGE_MAX_MS;
@@ -28,6 +28,7 @@ use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{Engine, pos, to_vote};
 use crate::raft::peers::calls::Calls;
+use crate::raft::peers::comparison;
 use crate::raft::peers::local::Local;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
@@ -168,9 +169,16 @@ impl ReadIndexRounds {
             // A leader that has removed itself leads for a moment longer. No confirmation waits for
             // it (G4).
             self.local.member(leader)?;
-            self.note_served().await;
             // A committed entry may carry a later time than the entries that are applied here.
             self.applied.at_least(index).await;
+            // Winning an election doesn't prove that the state this node loaded is right.
+            if !self.local.dispute.was_confirmed() {
+                comparison::compare(&self.local, &self.calls).await;
+            }
+            if !self.local.dispute.was_confirmed() || self.local.is_data_suspect() {
+                return None;
+            }
+            self.note_served().await;
             // A majority has just confirmed that this node leads, so it may decide on cluster time.
             match self.compare_clocks() {
                 LeaderTime::Ahead => self.writes.carry_time().await.ok()?,
@@ -200,7 +208,7 @@ impl ReadIndexRounds {
         self.applied.at_least(index).await;
         // Until the node has checked its wall clock after the start, it judges expiry by the time
         // of the last entry, which may be old.
-        self.local.time.is_settled().then_some(index)
+        (self.local.time.is_settled() && !self.local.is_data_suspect()).then_some(index)
     }
 
     /// Compares the leader's wall clock with the clocks that the members have reported. In a
@@ -338,26 +346,21 @@ impl ReadIndexRounds {
             }
         };
         self.applied.at_least(state.applied).await;
-        match self.local.contradiction.agrees(state.applied, state.digest) {
-            Some(true) => {
-                *self.compared.lock().unwrap_or_else(PoisonError::into_inner) = Some(Compared {
-                    leader,
-                    term,
-                    at: now,
-                });
-                self.local.disks.learn(state.disks);
-                true
-            }
-            Some(false) => {
-                let what = format!(
-                    "its state after log entry {} differs from that of the leader, node {leader}",
-                    state.applied
-                );
-                self.local.contradiction.found(&what);
-                false
-            }
-            None => trusted.is_some(),
+        let Some(own) = self.local.contradiction.digest_at(state.applied) else {
+            return trusted.is_some();
+        };
+        let agrees = own == state.digest;
+        self.local.dispute.record(leader, state.applied, agrees);
+        *self.compared.lock().unwrap_or_else(PoisonError::into_inner) =
+            agrees.then_some(Compared {
+                leader,
+                term,
+                at: now,
+            });
+        if agrees {
+            self.local.disks.learn(state.disks);
         }
+        agrees
     }
 }
 

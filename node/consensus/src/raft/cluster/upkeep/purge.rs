@@ -9,6 +9,7 @@ use crate::raft::peers::known_peers::AWAY_MS;
 use crate::raft::peers::local::Local;
 use curfew_model::domain::LogIndex;
 use openraft::async_runtime::WatchReceiver;
+use std::sync::atomic::Ordering;
 
 /// How many entries below its last snapshot the leader keeps at most for a slow member. A member
 /// that is further behind needs another snapshot.
@@ -49,6 +50,11 @@ pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
         .max(log.last_within(KEPT_FOR_MEMBERS_BYTES_MAX));
     let matched = matched_by_present_members(local, monitor);
     let upto = purge_upto(wanted.min(snapshot), kept_from, matched);
+    let floor = match local.store.health.writable() {
+        true => upto.min(kept_from),
+        false => upto,
+    };
+    local.retention_floor.store(floor, Ordering::Relaxed);
     if purged.is_none_or(|purged| purged < upto)
         && let Err(error) = raft.trigger().purge_log(upto).await
     {

@@ -18,7 +18,7 @@ use curfew_model::domain::Timestamp;
 use curfew_state::DiskUse;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -222,7 +222,8 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
             refuse(batch.drain(..), NOT_DONE_NO_LEADER);
             continue;
         }
-        if !local.time.is_settled() {
+        // A disputed leader could report wrong outcomes, so it accepts only repairs too.
+        if !local.time.is_settled() || local.dispute.is_open() {
             let dated = batch.extract_if(.., |one| needs_time(&one.body));
             refuse(dated, NOT_DONE_NO_LEADER);
         }
@@ -249,7 +250,10 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
                 .iter()
                 .map(|body| Proposal::new(stamp, body))
                 .collect();
-            match raft.client_write_many(proposals).await {
+            match raft
+                .client_write_many(proposals, WriteOption::default())
+                .await
+            {
                 Ok(results) => {
                     tokio::spawn(send_endings(results, replies));
                 }
@@ -352,13 +356,22 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 
 /// Whether the leader must reject the request while its disk is full.
 fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
+    /// An estimate of the space that a changed row takes in the next checkpoint.
+    const ROW_BYTES: usize = 512;
     let Ok(request) = codec::decode::<Request>(body) else {
         return true;
     };
     let disk_use = local.view.read().disk_use(&request.command, now);
     match disk_use {
         DiskUse::Minimal => false,
-        DiskUse::Rewrite => !local.store.health.try_claim(body.len() as u64),
+        DiskUse::Rewrite => {
+            let rows = match &request.command {
+                Command::Touch(touch) => touch.seen.len(),
+                _ => 1,
+            };
+            let bytes = body.len() + rows * ROW_BYTES;
+            !local.store.health.try_claim(bytes as u64)
+        }
         DiskUse::Growth => true,
     }
 }

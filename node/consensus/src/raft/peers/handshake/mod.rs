@@ -497,8 +497,8 @@ fn evaluate(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Res
         && mine != theirs
     {
         return Err(format!(
-            "node {} belongs to cluster {theirs}, node {} to cluster {mine}: if one was restored, start the other with an empty data directory \
-             and `curfew join`",
+            "node {} belongs to cluster {theirs}, node {} to cluster {mine}: if one was restored, move the other's data directory aside \
+             and run `curfew join`",
             other.node_id, me.node_id
         ));
     }

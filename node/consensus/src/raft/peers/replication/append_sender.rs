@@ -1,0 +1,201 @@
+//! Sends log entries or heartbeats to one member, pipelined on a dedicated connection.
+//!
+//! openraft treats every response as proof that the member still follows this leader. Each response
+//! must therefore come from the member, and belong to a request of the same stream (G2, G3).
+
+use super::link::{Link, extended_ms};
+use crate::raft::engine::types::{
+    BATCH_BYTES_MAX, Engine, from_vote, log_id, pos, to_entry, to_vote,
+};
+use crate::raft::peers::handshake::dial_member;
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{Append, Appended, ConnectionKind, OLDEST_PROTOCOL, WireError};
+use curfew_model::domain::NodeId;
+use curfew_store::LogPos;
+use futures::{Stream, StreamExt as _, stream};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The maximum number of appends in flight on one connection.
+const PIPELINE_MAX: usize = 64;
+/// No additional append is sent while this many bytes of entries are in flight.
+const PIPELINE_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
+/// How long a transfer of entries may make no progress on a LAN.
+const ENTRIES_STALL_MS: u64 = 2_000;
+/// openraft sends one heartbeat at a time, so a dead heartbeat connection must be replaced quickly.
+const HEARTBEAT_STALL_MS: u64 = 450;
+
+/// The state that outlives a stream. openraft uses separate senders for entries and heartbeats.
+pub(crate) struct AppendSender {
+    local: Arc<Local>,
+    target: NodeId,
+    link: Option<Link>,
+    carries_entries: bool,
+    /// How many connections have timed out since the member last responded to every request.
+    timeouts: u32,
+}
+
+impl AppendSender {
+    pub(crate) fn new(local: Arc<Local>, target: NodeId) -> Self {
+        Self {
+            local,
+            target,
+            link: None,
+            carries_entries: false,
+            timeouts: 0,
+        }
+    }
+
+    /// Sends the requests and yields their responses in order. Ends after an error or a rejection.
+    pub(crate) fn stream(
+        &mut self,
+        address: String,
+        requests: impl Stream<Item = AppendEntriesRequest<Engine>> + Unpin,
+    ) -> impl Stream<Item = Result<AppendResult<Engine>, WireError>> {
+        let pipeline = Pipeline {
+            sender: self,
+            address,
+            requests: requests.fuse(),
+            in_flight: VecDeque::new(),
+        };
+        stream::unfold(Some(pipeline), |pipeline| async {
+            let mut pipeline = pipeline?;
+            let response = pipeline.next_response().await.transpose()?;
+            if matches!(response, Ok(Ok(_))) {
+                return Some((response, Some(pipeline)));
+            }
+            pipeline.sender.disconnect(response.as_ref().err());
+            Some((response, None))
+        })
+    }
+
+    async fn connect(&mut self, address: &str) -> Result<&mut Link, WireError> {
+        if self.link.is_none() {
+            let kind = ConnectionKind::Appends(());
+            let frames = match self.local.spares.take(self.target) {
+                Some(spare) => spare,
+                None => dial_member(&self.local, self.target, address, kind).await?,
+            };
+            // Responses are short, so this side has no progress to report.
+            self.link = Some(Link::new(frames, OLDEST_PROTOCOL));
+        }
+        self.link.as_mut().ok_or(WireError::Closed)
+    }
+
+    fn disconnect(&mut self, error: Option<&WireError>) {
+        self.link = None;
+        let Some(error @ WireError::Stalled(_)) = error else {
+            return;
+        };
+        self.timeouts = self.timeouts.saturating_add(1);
+        // A single timeout usually means that the member is down, which is reported elsewhere.
+        if self.carries_entries && self.timeouts > 1 {
+            let target = self.target;
+            let reason = format!("log entries are not reaching node {target}: {error}");
+            self.local.report_stall(target, reason);
+        }
+    }
+
+    fn stall_ms(&self) -> u64 {
+        let base_ms = match self.carries_entries {
+            true => ENTRIES_STALL_MS,
+            false => HEARTBEAT_STALL_MS,
+        };
+        extended_ms(base_ms, self.timeouts) + self.local.round_trips.slack_ms_to(self.target)
+    }
+}
+
+struct SentAppend {
+    /// Its last entry, or the preceding entry if it has none.
+    last: Option<LogPos>,
+    bytes: usize,
+}
+
+struct Pipeline<'a, S> {
+    sender: &'a mut AppendSender,
+    address: String,
+    requests: stream::Fuse<S>,
+    in_flight: VecDeque<SentAppend>,
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin> Pipeline<'_, S> {
+    /// Returns `None` once every request has its response.
+    async fn next_response(&mut self) -> Result<Option<AppendResult<Engine>>, WireError> {
+        if self.in_flight.is_empty() {
+            let Some(request) = self.requests.next().await else {
+                return Ok(None);
+            };
+            self.queue(request).await?;
+        }
+        loop {
+            let has_room = self.in_flight.len() < PIPELINE_MAX
+                && self.in_flight.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES_MAX;
+            let stall_ms = self.sender.stall_ms();
+            let link = self.sender.link.as_mut().ok_or(WireError::Closed)?;
+            tokio::select! {
+                biased;
+                response = link.receive(Some(stall_ms)) => return self.complete(response?).map(Some),
+                Some(request) = self.requests.next(), if has_room => self.queue(request).await?,
+            }
+        }
+    }
+
+    async fn queue(&mut self, request: AppendEntriesRequest<Engine>) -> Result<(), WireError> {
+        let append = Append {
+            vote: to_vote(&request.vote),
+            prev: request.prev_log_id.as_ref().map(pos),
+            entries: request.entries.into_iter().map(to_entry).collect(),
+            committed: request.leader_commit.as_ref().map(pos),
+        };
+        if let Some(first) = append.entries.first() {
+            // openraft purges nothing that an open stream needs, so a member that keeps falling
+            // behind would fill the leader's disk. Ending the stream switches it to a snapshot.
+            if first.at.index < self.sender.local.retention_floor.load(Ordering::Relaxed) {
+                return Err(WireError::Closed);
+            }
+            self.sender.carries_entries = true;
+        }
+        self.in_flight.push_back(SentAppend {
+            last: append.last(),
+            bytes: append.entries.iter().map(|entry| entry.payload.len()).sum(),
+        });
+        self.sender.connect(&self.address).await?.queue(&append)
+    }
+
+    fn complete(&mut self, response: Appended) -> Result<AppendResult<Engine>, WireError> {
+        let sent = self.in_flight.pop_front().ok_or(WireError::Closed)?;
+        let conflict = |at, hint| AppendError::Conflict {
+            log_id: log_id(at),
+            hint,
+        };
+        Ok(match response {
+            Appended::Upto(last) => {
+                debug_assert_eq!(last, sent.last, "a response belongs to another append (G2)");
+                if self.in_flight.is_empty() {
+                    self.sender.timeouts = 0;
+                }
+                if sent.bytes > 0 {
+                    self.sender.local.stalls.clear(self.sender.target);
+                }
+                Ok(last.map(log_id))
+            }
+            Appended::Conflict(at) => Err(conflict(at, None)),
+            Appended::ConflictWithHint((at, positions)) => {
+                let hint = ConflictHint::new(positions.into_iter().map(log_id).collect());
+                Err(conflict(at, Some(hint)))
+            }
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(from_vote(vote))),
+        })
+    }
+}
+
+impl<S> Drop for Pipeline<'_, S> {
+    fn drop(&mut self) {
+        // The next stream would mistake the outstanding responses for its own.
+        if !self.in_flight.is_empty() {
+            self.sender.link = None;
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Transfers log entries and snapshots from the leader to the other members.
+
+pub(super) mod append_receiver;
+pub(super) mod append_sender;
+mod link;
+pub(super) mod snapshot_receiver;
+pub(super) mod snapshot_sender;
+pub(super) mod stalls;

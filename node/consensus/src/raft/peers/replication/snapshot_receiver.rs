@@ -1,0 +1,98 @@
+//! Receives a snapshot and installs it, if the disk has room for it.
+
+use super::link::{Link, extended_ms};
+use super::snapshot_sender::STALL_MS;
+use crate::machine;
+use crate::raft::engine::types::{from_vote, snapshot_meta, to_vote};
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{Frames, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError};
+use curfew_store::{SnapshotFile, StoreError, Vote};
+use openraft::Snapshot;
+use std::fmt::Display;
+
+/// Serves one transfer. `protocol` is the newest one that both sides support.
+pub(crate) async fn serve(local: &Local, frames: Frames, protocol: u32) -> Result<(), WireError> {
+    let id = local.node_id();
+    let mut link = Link::new(frames, protocol);
+    let offer: SnapshotOffer = link.receive(Some(STALL_MS)).await?;
+    let installed = async {
+        let file = download(local, &mut link, &offer).await?;
+        link.keep_alive(install(local, offer.vote, file)).await
+    };
+    let response = match installed.await {
+        Ok(vote) => {
+            local.stalls.clear(id);
+            SnapshotAnswer::Installed(vote)
+        }
+        Err(WireError::Refused(cause)) => {
+            let reason = format!("node {id} cannot store the leader's snapshot: {cause}");
+            local.report_stall(id, reason.clone());
+            SnapshotAnswer::Failed(reason)
+        }
+        // The leader reports failed connections, because it knows whether it caused them.
+        Err(error) => return Err(error),
+    };
+    link.send(&response).await
+}
+
+async fn download(
+    local: &Local,
+    link: &mut Link,
+    offer: &SnapshotOffer,
+) -> Result<SnapshotFile, WireError> {
+    check_space(local, offer, 0)?;
+    let index = offer.meta.last.map_or(0, |last| last.index);
+    let draft = local.store.snapshots.receive(&index.to_string());
+    let mut draft = draft.map_err(rejection)?;
+    // The sender decides when to retry. This timeout only removes the draft if the sender vanishes.
+    let stall_ms = extended_ms(STALL_MS, u32::MAX);
+    loop {
+        link.queue(&SnapshotAnswer::More(()))?;
+        let SnapshotChunk {
+            offset,
+            bytes,
+            last,
+        } = link.receive(Some(stall_ms)).await?;
+        // Other files may have grown since the last check.
+        check_space(local, offer, offset)?;
+        local.stalls.clear(local.node_id());
+        draft = run_blocking(link, move || draft.write_at(offset, &bytes).map(|()| draft)).await?;
+        if last {
+            return run_blocking(link, move || draft.finish()).await;
+        }
+    }
+}
+
+async fn install(local: &Local, vote: Vote, file: SnapshotFile) -> Result<Vote, WireError> {
+    let raft = local.raft().ok_or(WireError::Closed)?;
+    let snapshot = Snapshot {
+        meta: snapshot_meta(file.meta()).map_err(rejection)?,
+        snapshot: file,
+    };
+    let response = raft.install_full_snapshot(from_vote(vote), snapshot).await;
+    Ok(to_vote(&response.map_err(rejection)?.vote))
+}
+
+/// An installation can't be undone, so running out of space during it would crash the node.
+fn check_space(local: &Local, offer: &SnapshotOffer, received_bytes: u64) -> Result<(), WireError> {
+    let snapshots = &local.store.snapshots;
+    match snapshots.missing_space(offer.bytes, received_bytes) {
+        0 => Ok(()),
+        missing => Err(rejection(format_args!(
+            "it needs {} MiB more disk space, and will continue automatically once you free that much",
+            missing.div_ceil(1 << 20)
+        ))),
+    }
+}
+
+async fn run_blocking<T: Send + 'static>(
+    link: &mut Link,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, WireError> {
+    let result = link.keep_alive(machine::spawn_blocking(work)).await;
+    result.map_err(rejection)?.map_err(rejection)
+}
+
+fn rejection(cause: impl Display) -> WireError {
+    WireError::Refused(cause.to_string())
+}

@@ -1,0 +1,153 @@
+//! Sends a snapshot to a member, after checking that both the file and this node's state are sound.
+
+use super::link::{Link, extended_ms};
+use crate::machine;
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::comparison;
+use crate::raft::peers::handshake::dial;
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{
+    ConnectionKind, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError,
+};
+use curfew_model::codec::PROGRESS_LEVEL;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::wait::sleep;
+use curfew_store::{SnapshotFile, StoreError, Vote};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::peers::network";
+
+/// How long a transfer may make no progress. This is generous because a retry starts over.
+pub(super) const STALL_MS: u64 = 10_000;
+const CHUNK_BYTES: usize = 256 * 1024;
+/// The pause after the first failed transfer.
+const RETRY_MS: u64 = 250;
+/// The slowest expected installation on an earlier release, which doesn't report its progress.
+const INSTALL_BYTES_PER_MS: u64 = 1_000;
+
+pub(crate) struct SnapshotSender {
+    local: Arc<Local>,
+    calls: Arc<Calls>,
+    target: NodeId,
+    failures: u32,
+    timeouts: u32,
+}
+
+impl SnapshotSender {
+    pub(crate) fn new(local: Arc<Local>, calls: Arc<Calls>, target: NodeId) -> Self {
+        Self {
+            local,
+            calls,
+            target,
+            failures: 0,
+            timeouts: 0,
+        }
+    }
+
+    /// Returns the member's vote once it has installed the snapshot. After an error, openraft calls
+    /// this again with the newest snapshot.
+    pub(crate) async fn send(
+        &mut self,
+        address: &str,
+        vote: Vote,
+        file: &SnapshotFile,
+    ) -> Result<Vote, WireError> {
+        let target = self.target;
+        let kind = ConnectionKind::Snapshot(());
+        let peer = dial(&self.local, Some(target), address, kind).await?;
+        let link = Link::new(peer.frames, peer.hello.protocol.min(self.local.protocol()));
+        let result = self.transfer(link, vote, file).await;
+        match &result {
+            Ok(_) => self.local.stalls.clear(target),
+            Err(error) => {
+                let reason = format!("node {target} is waiting for a snapshot: {error}");
+                self.local.report_stall(target, reason);
+                sleep(Duration::from_millis(extended_ms(RETRY_MS, self.failures))).await;
+                self.failures += 1;
+                self.timeouts += u32::from(matches!(error, WireError::Stalled(_)));
+            }
+        }
+        result
+    }
+
+    async fn transfer(
+        &self,
+        mut link: Link,
+        vote: Vote,
+        file: &SnapshotFile,
+    ) -> Result<Vote, WireError> {
+        let local = &self.local;
+        // Register only after connecting, so that no log is retained for a member that is down.
+        let _retains_log = local.snapshot_receivers.enter(&local.clock, self.target);
+        let bytes = file.len();
+        let mut stall_ms = extended_ms(STALL_MS, self.timeouts);
+        if link.protocol < PROGRESS_LEVEL {
+            stall_ms += bytes / INSTALL_BYTES_PER_MS;
+        }
+        self.check_undisputed()?;
+        let meta = file.meta().clone();
+        link.queue(&SnapshotOffer { vote, meta, bytes })?;
+        let mut offset = 0;
+        loop {
+            match link.receive(Some(stall_ms)).await? {
+                SnapshotAnswer::Installed(vote) => return Ok(vote),
+                SnapshotAnswer::Failed(reason) => return Err(WireError::Refused(reason)),
+                SnapshotAnswer::More(()) => {}
+            }
+            if offset == 0 {
+                link.keep_alive(self.verify(file)).await?;
+                tracing::info!(target: LOG_TARGET, to = self.target, bytes, "sending a snapshot");
+            }
+            let reading = self.read(file, move |file| file.read_chunk(offset, CHUNK_BYTES));
+            let chunk = link.keep_alive(reading).await?;
+            self.check_undisputed()?;
+            let end = offset + chunk.len() as u64;
+            link.queue(&SnapshotChunk {
+                offset,
+                bytes: chunk.into(),
+                last: end >= bytes,
+            })?;
+            offset = end;
+        }
+    }
+
+    async fn verify(&self, file: &SnapshotFile) -> Result<(), WireError> {
+        self.read(file, |file| file.verify_checksum()).await?;
+        comparison::compare_before_copying(&self.local, &self.calls).await;
+        self.check_undisputed()
+    }
+
+    /// A copy of a wrong state would count as a second vote for that state.
+    fn check_undisputed(&self) -> Result<(), WireError> {
+        match self.local.is_data_suspect() {
+            true => Err(WireError::Refused(format!(
+                "the state of the leader, node {}, is disputed",
+                self.local.node_id()
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Reads from the file, and requests a new snapshot if that fails.
+    async fn read<T: Send + 'static>(
+        &self,
+        file: &SnapshotFile,
+        read: impl FnOnce(SnapshotFile) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, WireError> {
+        let file = file.clone();
+        let result = machine::spawn_blocking(move || read(file)).await;
+        let error = match result.map_err(|_| WireError::Closed)? {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        let raft = self.local.running_raft().ok_or(WireError::Closed)?;
+        let requested = raft.trigger().snapshot().await;
+        requested.map_err(|_| WireError::Closed)?;
+        Err(WireError::Refused(format!(
+            "the snapshot on the leader, node {}, is damaged and is being rebuilt; check the health \
+             and free space of the leader's disk ({error})",
+            self.local.node_id()
+        )))
+    }
+}
