@@ -26,6 +26,9 @@
     <grpc.version>1.76.0</grpc.version>
     <junit.version>5.12.2</junit.version>
     <spring-boot.version>3.5.7</spring-boot.version>
+    <grpc-starter.group>org.springframework.grpc</grpc-starter.group>
+    <grpc-starter.artifact>spring-grpc-server-spring-boot-starter</grpc-starter.artifact>
+    <grpc-starter.version>0.12.0</grpc-starter.version>
   </properties>
 
   <dependencies>
@@ -100,6 +103,9 @@
       <id>boot-4</id>
       <properties>
         <spring-boot.version>4.2.1</spring-boot.version>
+        <grpc-starter.group>org.springframework.boot</grpc-starter.group>
+        <grpc-starter.artifact>spring-boot-starter-grpc-server</grpc-starter.artifact>
+        <grpc-starter.version>${spring-boot.version}</grpc-starter.version>
         <maven.main.skip>true</maven.main.skip>
         <test>example/curfew/spring/*Test</test>
         <surefire.failIfNoSpecifiedTests>false</surefire.failIfNoSpecifiedTests>

@@ -67,7 +67,8 @@ public final class CurfewInterceptor implements ServerInterceptor {
         }
     }
 
-    static Status status(Reason reason, String detail) {
+    /** Returns the gRPC status for a rejection. Its description starts with the error code. */
+    public static Status status(Reason reason, String detail) {
         Status status = reason == Reason.VERIFIER_STALE ? Status.UNAVAILABLE : Status.UNAUTHENTICATED;
         return status.withDescription(reason.code() + ": " + detail);
     }

@@ -1,5 +1,6 @@
 package example.curfew.spring;
 
+import java.util.ArrayList;
 import java.util.List;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
@@ -12,6 +13,7 @@ import org.springframework.security.oauth2.jwt.JwtDecoder;
 import org.springframework.security.oauth2.jwt.ReactiveJwtDecoder;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.server.SecurityWebFilterChain;
+import org.springframework.util.ClassUtils;
 
 /**
  * Stops the application from starting if it would verify bearer tokens without checking revocations. Exclude this
@@ -20,6 +22,8 @@ import org.springframework.security.web.server.SecurityWebFilterChain;
 @AutoConfiguration(after = CurfewAutoConfiguration.class)
 public class CurfewDecoderCheck {
     private static final String PREFIX = "spring.security.oauth2.resourceserver.jwt.";
+    private static final String GRPC_CHAIN =
+            "org.springframework.grpc.server.security.AuthenticationProcessInterceptor";
 
     /** Checks properties and bean definitions early, before Spring reports two decoders as a mere ambiguity. */
     @Bean
@@ -32,7 +36,7 @@ public class CurfewDecoderCheck {
             }
             for (Class<?> type : List.of(JwtDecoder.class, ReactiveJwtDecoder.class)) {
                 for (String name : beans.getBeanNamesForType(type, true, false)) {
-                    if (!name.equals("curfewJwtDecoder")) {
+                    if (!name.equals("curfewJwtDecoder") && !name.equals("curfewGrpcJwtDecoder")) {
                         throw failure("the bean " + name);
                     }
                 }
@@ -44,7 +48,11 @@ public class CurfewDecoderCheck {
     @Bean
     SmartInitializingSingleton curfewFilterChainCheck(ListableBeanFactory beans) {
         return () -> {
-            for (Class<?> type : List.of(SecurityFilterChain.class, SecurityWebFilterChain.class)) {
+            var types = new ArrayList<Class<?>>(List.of(SecurityFilterChain.class, SecurityWebFilterChain.class));
+            if (ClassUtils.isPresent(GRPC_CHAIN, null)) {
+                types.add(ClassUtils.resolveClassName(GRPC_CHAIN, null));
+            }
+            for (Class<?> type : types) {
                 beans.getBeansOfType(type).forEach((name, chain) -> DecoderSearch.find(chain).ifPresent(decoder -> {
                     throw failure("the " + decoder.getClass().getSimpleName() + " in the filter chain " + name);
                 }));

@@ -29,6 +29,10 @@ import org.springframework.util.ReflectionUtils;
 final class DecoderSearch {
     private static final List<Class<?>> DECODERS = List.of(JwtDecoder.class, ReactiveJwtDecoder.class,
             JwtIssuerAuthenticationManagerResolver.class, JwtIssuerReactiveAuthenticationManagerResolver.class);
+    private static final List<Class<?>> CURFEW_DECODERS =
+            List.of(ServletDecoder.class, ReactiveDecoder.class, GrpcDecoder.class);
+    private static final List<String> PACKAGES =
+            List.of("org.springframework.security.", "org.springframework.grpc.server.security.");
     /** Application classes are searched only if they implement one of these interfaces. */
     private static final List<Class<?>> EXTENSION_POINTS = List.of(AuthenticationProvider.class,
             AuthenticationManager.class, AuthenticationManagerResolver.class,
@@ -41,7 +45,7 @@ final class DecoderSearch {
         var pending = new ArrayDeque<>(List.of(chain));
         while (!pending.isEmpty()) {
             Object next = pending.remove();
-            if (next instanceof ServletDecoder || next instanceof ReactiveDecoder || !visited.add(next)) {
+            if (isAny(CURFEW_DECODERS, next) || !visited.add(next)) {
                 continue;
             }
             if (isAny(DECODERS, next)) {
@@ -59,7 +63,7 @@ final class DecoderSearch {
             return map.values();
         }
         var values = new ArrayList<>();
-        if (owner.getClass().getName().startsWith("org.springframework.security.") || isAny(EXTENSION_POINTS, owner)) {
+        if (PACKAGES.stream().anyMatch(owner.getClass().getName()::startsWith) || isAny(EXTENSION_POINTS, owner)) {
             ReflectionUtils.doWithFields(owner.getClass(), field -> values.add(field.get(owner)),
                     field -> !Modifier.isStatic(field.getModifiers()) && field.trySetAccessible());
         }

@@ -4,6 +4,8 @@ import example.curfew.Reason;
 import example.curfew.RejectedException;
 import example.curfew.Verifier;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.springframework.http.HttpStatus;
 import org.springframework.security.oauth2.core.OAuth2AuthenticationException;
 import org.springframework.security.oauth2.core.OAuth2TokenValidator;
@@ -13,8 +15,12 @@ import org.springframework.security.oauth2.jwt.Jwt;
 import org.springframework.security.oauth2.jwt.JwtValidationException;
 import org.springframework.security.oauth2.server.resource.BearerTokenError;
 
-/** Translates the verifier's results for Spring Security, on both web stacks. */
-record TokenDecoder(Verifier verifier, List<OAuth2TokenValidator<Jwt>> validators) {
+/** Translates the verifier's results for Spring Security, on both web stacks and for gRPC. */
+record TokenDecoder(Verifier verifier, List<OAuth2TokenValidator<Jwt>> validators, Set<String> acceptedHeaders) {
+    TokenDecoder(Verifier verifier, List<OAuth2TokenValidator<Jwt>> validators) {
+        this(verifier, validators, ConcurrentHashMap.newKeySet());
+    }
+
     Jwt decode(String token) {
         Jwt jwt = verify(token);
         for (OAuth2TokenValidator<Jwt> validator : validators) {
@@ -23,7 +29,20 @@ record TokenDecoder(Verifier verifier, List<OAuth2TokenValidator<Jwt>> validator
                 throw new JwtValidationException("an application validator rejected the JWT", result.getErrors());
             }
         }
+        acceptedHeaders.add(header(token));
         return jwt;
+    }
+
+    /**
+     * Distinguishes Curfew's JWTs from other credentials by their header, of which each signing key has one. Verifying
+     * the JWT again would not work, because its key may have just been withdrawn.
+     */
+    boolean mayHaveAccepted(String token) {
+        return acceptedHeaders.contains(header(token));
+    }
+
+    private static String header(String token) {
+        return token.substring(0, token.indexOf('.') + 1);
     }
 
     private Jwt verify(String token) {

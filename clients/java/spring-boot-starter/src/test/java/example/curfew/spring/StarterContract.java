@@ -149,7 +149,7 @@ abstract class StarterContract {
     void start(Class<?> configuration, String... properties) {
         context = new SpringApplicationBuilder(Application.class, configuration).web(stack())
                 .properties("server.address=127.0.0.1", "server.port=${test.port:0}", "server.shutdown=immediate",
-                        "spring.mvc.async.request-timeout=-1")
+                        "spring.mvc.async.request-timeout=-1", "spring.grpc.server.enabled=false")
                 .properties(properties)
                 .initializers(starting -> starting.getBeanFactory().registerSingleton("verifier", verifier))
                 .run();
