@@ -39,6 +39,15 @@ export class SessionRequestError extends Error {
   }
 }
 
+/** The call was canceled because it would have run as a different user from the one who made it. */
+export class UserChangedError extends Error {
+  override readonly name = "UserChangedError";
+
+  constructor() {
+    super("a different user has logged in; update the page before you send another request");
+  }
+}
+
 interface Active {
   readonly kind: "active";
   readonly jwt: string;
@@ -48,6 +57,8 @@ interface Active {
 }
 
 type State = Active | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
+/** The user that the page was last notified of: `null` if nobody is logged in, and `undefined` until that is known. */
+type Caller = string | null | undefined;
 type Input = string | URL | Request;
 
 /** Keeps the JWT in memory and shares it with the origin's other tabs. Create one instance per page. */
@@ -57,6 +68,9 @@ export class BrowserSession {
   readonly #origins: ReadonlySet<string>;
   readonly #tabs: Tabs;
   #state: State = { kind: "unknown" };
+  #caller: Caller;
+  /** Outlives a failed refresh, because only the JWT identifies the session if the browser blocked the cookie. */
+  #lastActive: Active | null = null;
   #reportedSessionId: string | null = null;
   #refreshing: Promise<Active | null> | null = null;
 
@@ -77,32 +91,55 @@ export class BrowserSession {
 
   /** Returns the JWT, refreshing it if necessary, or `null` if no user is logged in. */
   async jwt(): Promise<string | null> {
-    return (await this.#current())?.jwt ?? null;
+    const caller = this.#caller;
+    const active = await this.#current();
+    if (caller !== null) checkCaller(caller, active?.userId);
+    return active?.jwt ?? null;
   }
 
   /** Posts to your login route, which must return `{ "jwt": "..." }` on success. The request is never retried. */
   async login(input: Input, init?: RequestInit): Promise<Response> {
-    return this.#changeCookie(postWithCookies(input, init), (response) => readActive(response.clone()));
+    const request = postWithCookies(input, init);
+    return this.#tabs.exclusively(() => this.#changeCookie(request, (response) => readActive(response.clone())), request.signal);
   }
 
   /** Posts to a route that calls `addFactor`. Afterward, every tab uses a JWT that includes the new factor. */
   async stepUp(input: Input, init?: RequestInit): Promise<Response> {
-    return this.#authorize(postWithCookies(input, init), (request) => this.#changeCookie(request, () => ({ kind: "unknown" })));
+    const caller = this.#caller;
+    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.exclusively(() => {
+      checkCaller(caller, this.#caller);
+      return this.#changeCookie(request, () => ({ kind: "unknown" }));
+    }, request.signal));
   }
 
   /** Posts to your logout route and notifies every tab. Rejects unless the backend confirms the logout. */
   async logout(input: Input, init?: RequestInit): Promise<void> {
     const request = postWithCookies(input, init);
-    await retry(async () => {
-      const { ok, status } = await this.#changeCookie(request.clone(), () => ({ kind: "ended", reason: "logout" }));
-      if (!ok) throw new SessionRequestError(`the logout route returned status ${status}`, status);
-    }, request.signal);
+    const caller = this.#caller;
+    const send = (active: Active | null): Promise<Response> => {
+      // A page that appears logged out may still revoke its last session.
+      checkCaller(caller, caller === null ? this.#caller : active?.userId);
+      const copy = request.clone();
+      return this.#changeCookie(active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
+    };
+    await retry(() => this.#tabs.exclusively(async () => {
+      // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
+      let response = await send(this.#lastActive);
+      if (response.status === 401 && this.#needsJwt(request)) response = await send(await this.#refresh(this.#state));
+      if (!response.ok) throw new SessionRequestError(`the logout route returned status ${response.status}`, response.status);
+    }, request.signal), request.signal);
+  }
+
+  #needsJwt(request: Request): boolean {
+    return this.#origins.has(new URL(request.url).origin) && !request.headers.has("authorization");
   }
 
   async #authorize(request: Request, send: (request: Request) => Promise<Response>): Promise<Response> {
-    if (!this.#origins.has(new URL(request.url).origin) || request.headers.has("authorization")) return fetch(request);
+    if (!this.#needsJwt(request)) return fetch(request);
+    const caller = this.#caller;
     const first = await abortable(request.signal, () => this.#current());
-    if (first === null) return send(request);
+    if (first === null || caller === null) return send(request);
+    checkCaller(caller, first.userId);
     const response = await send(withJwt(request.clone(), first));
     if (!isJwtRejected(request, response)) return response;
     if (this.#state === first) this.#state = { kind: "unknown" };
@@ -127,23 +164,28 @@ export class BrowserSession {
     return this.#state.kind === "active" ? this.#state : null;
   }
 
-  /** Holds the lock, so that a slow refresh response can't overwrite the cookie that this request sets. */
-  #changeCookie(request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
-    return this.#tabs.exclusively(async () => {
-      // Even a failed request may have changed the session.
-      let state: State = { kind: "unknown" };
-      try {
-        const response = await fetchWithTimeout(request);
-        if (response.ok) state = await onSuccess(response);
-        return response;
-      } finally {
-        await this.#tabs.publish(state);
-      }
-    }, request.signal);
+  /** Requires the lock, so that a slow refresh response can't overwrite the cookie that this request sets. */
+  async #changeCookie(request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
+    // Even a failed request may have changed the session.
+    let state: State = { kind: "unknown" };
+    try {
+      const response = await fetchWithTimeout(request);
+      if (response.ok) state = await onSuccess(response);
+      return response;
+    } finally {
+      await this.#tabs.publish(state);
+    }
   }
 
   #update(state: State): void {
     this.#state = state;
+    if (state.kind === "active") {
+      this.#caller = state.userId;
+      this.#lastActive = state;
+    } else if (state.kind === "ended") {
+      this.#caller = null;
+      if (state.reason === "logout") this.#lastActive = null;
+    }
     if (state.kind === "active" && state.sessionId !== this.#reportedSessionId) {
       this.#reportedSessionId = state.sessionId;
       this.#options.onLogin?.(state.userId);
@@ -190,6 +232,10 @@ class Tabs {
       return action();
     });
   }
+}
+
+function checkCaller(caller: Caller, current: Caller): void {
+  if (caller !== undefined && current != null && current !== caller) throw new UserChangedError();
 }
 
 function readOrigin(url: string): string {
@@ -255,7 +301,7 @@ async function retry<Result>(attempt: () => Promise<Result>, signal = new AbortC
     try {
       return await attempt();
     } catch (error) {
-      if (error instanceof SessionRequestError && error.status < 500) throw error;
+      if (error instanceof UserChangedError || (error instanceof SessionRequestError && error.status < 500)) throw error;
     }
     await abortable(signal, () => new Promise((resolve) => setTimeout(resolve, delayMs * (0.5 + Math.random()))));
   }

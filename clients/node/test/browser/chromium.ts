@@ -213,6 +213,15 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     assert.deepEqual([await hello(tab), network.bodies(REFRESH).length], [200, 1]);
   });
 
+  test("a logout revokes the session even without the cookie", async () => {
+    const tab = await login(await openTab());
+    const sessionId = String((await claims(tab)).sid);
+    await profile.clearCookies();
+    await age();
+    await tab.evaluate('session.logout("/auth/logout")');
+    assert.equal((await cluster.client.get(sessionId)).session.status, "revoked");
+  });
+
   test("a logout is reported only after the backend confirms it", async () => {
     const tab = await login(await openTab());
     network.inject("/auth/logout", respond(403), drop);
