@@ -25,6 +25,8 @@ OPERATIONS = [
 ]
 POSITIONAL = {"StartRequest": {"user_id"}}
 """Fields that a method takes as separate parameters, and that are therefore omitted from its options."""
+ADDED_FIELDS = {"SessionShape": {"rotation"}, "StoreReport": {"has_visible_users"}}
+"""Fields that were added to a released type. They are optional, because older programs and nodes omit them."""
 HEAD = '''\
 """The requests and responses of the HTTP API, as docs/reference/openapi.json describes them.
 
@@ -81,7 +83,7 @@ def _render(name: str, schema: dict[str, Any], is_request: bool) -> str:
         kind = _type(value)
         if not is_request and member not in schema.get("required", ()) and "`null`" not in value.get("description", ""):
             kind = kind.removesuffix(" | None")
-        if member not in schema.get("required", ()):
+        if member not in schema.get("required", ()) or member in ADDED_FIELDS.get(name, ()):
             kind = f"NotRequired[{kind}]"
         lines.append(f"    {member}: {kind}")
         if "description" in value:

@@ -248,7 +248,7 @@ export interface components {
              * @description Whether the session uses refresh token rotation.
              * @default false
              */
-            rotation: boolean;
+            rotation?: any;
             session_id: string;
             started_at: string;
             /** @description `active`, `expired` or `revoked`. */
@@ -364,7 +364,7 @@ export interface components {
              * @description Whether a user has been identified recently, even if nobody is logged in now.
              * @default false
              */
-            has_visible_users: boolean;
+            has_visible_users?: any;
             /**
              * Format: uint64
              * @description The number of non-session keys that the application has.

@@ -1,6 +1,7 @@
 import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
 import { NodeCaller } from "./caller.js";
 import { checkIdToken } from "./id-token.js";
+import type { Untyped } from "./untyped.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
 /** Options of one call. */
@@ -62,8 +63,11 @@ export class Client {
     this.#caller = new NodeCaller(resolveSettings(settings));
   }
 
+  // The type parameters let a fake or subclass implement only the overloads without rotation.
+  /** Creates a session from a request of type `any`. Its `rotation` field determines which of the two tokens is present. */
+  async start<Result extends StartedSession & RotatingSession>(request: StartRequest & { user_id: string } & Untyped, options?: WriteOptions): Promise<Result>;
   /** Creates a session with refresh token rotation. The response contains `refresh_token` instead of `session_token`. */
-  async start(request: StartRequest & { user_id: string; rotation: true }, options?: WriteOptions): Promise<RotatingSession>;
+  async start<Result extends RotatingSession>(request: StartRequest & { user_id: string; rotation: true }, options?: WriteOptions): Promise<Result>;
   /** Creates a session. Store its `session_token` in the user's cookie, because only this response contains it. */
   async start(request: StartRequest & { user_id: string }, options?: WriteOptions): Promise<StartedSession>;
   /** Without `user_id`, creates an anonymous session. */

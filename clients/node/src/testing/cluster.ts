@@ -1,5 +1,6 @@
 import type { SessionShape } from "../client/api.js";
 import { idTokenMember } from "../client/id-token.js";
+import type { Untyped } from "../client/untyped.js";
 import type { HttpResponse } from "../http/http.js";
 import type { FedVerifier, StandInCall } from "../stand-in.js";
 import type { Clock } from "../verifier/clock.js";
@@ -43,8 +44,12 @@ export class TestCluster {
   /** @internal It follows the fake timers of a test runner, and never jumps. */
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
 
+  /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters -- They let a wrapper implement only the last overload. */
+  /** Starts a session from options of type `any`. Their `rotation` field determines which credentials are present. */
+  login<Result extends TestLogin & RotatingTestLogin>(userId: string, options: TestLoginOptions & Untyped): Result;
   /** Starts a session with refresh token rotation. */
-  login(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): RotatingTestLogin;
+  login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): Result;
+  /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters */
   /** Starts a session, as if the user had logged in with another browser. */
   login(userId: string, options?: TestLoginOptions): TestLogin;
   login(userId: string, { factors = [], idToken, rotation, ...members }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {

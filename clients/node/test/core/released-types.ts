@@ -1,0 +1,53 @@
+/** Code that compiled against an earlier release and must keep compiling. `npm run typecheck` checks it; it never runs. */
+/* eslint-disable @typescript-eslint/no-unsafe-argument, @typescript-eslint/no-unsafe-return -- These programs use `any`. */
+import type { Client, Session, SessionsEnded, StartedSession } from "../../src/index.js";
+import type { TestCluster, TestLogin } from "../../src/testing.js";
+
+declare const client: Client;
+declare const cluster: TestCluster;
+declare const json: string;
+type StoreReport = NonNullable<SessionsEnded["stored_sessions"]>[number];
+
+// Written before rotation existed.
+
+const session: Session = {
+  attributes: {}, audience: [], claims: {}, expires_at: "", factors: [], idle_expires_at: null, last_seen_at: "",
+  session_id: "", started_at: "", status: "active", user_id: "ada", version: 1,
+};
+const report: StoreReport = {
+  application: "shop", cut: 0, databases: [], plain_values: 0, reading_again: false, returned: 0, sessions: 0,
+  summary: "", unreadable: 0, warnings: [], with_user: 0, without_lifetime: 0,
+};
+const started: StartedSession = { session, session_token: "", session_jwt: "", jwt_expires_at: "" };
+export const ended: SessionsEnded = { elapsed_ms: 0, index: 0, position: "", revoked: 0, stored_sessions: [report] };
+export const fakeClient: Pick<Client, "start" | "get"> = { start: () => Promise.resolve(started), get: () => Promise.resolve({ session }) };
+export const wrapper: Pick<TestCluster, "login"> = { login: (userId: string): TestLogin => cluster.login(userId) };
+
+export async function readSessionTokens(): Promise<string[]> {
+  const { session_token } = await client.start(JSON.parse(json));
+  const login = cluster.login("ada", JSON.parse(json));
+  return [session_token, login.sessionToken, login.headers.cookie];
+}
+
+// Written with rotation.
+
+export const isRotating = ({ rotation }: Session): boolean => rotation;
+export const hasUsers = ({ has_visible_users }: StoreReport): boolean => has_visible_users;
+
+export async function readRefreshTokens(): Promise<string[]> {
+  const { refresh_token } = await client.start({ user_id: "ada", rotation: true });
+  const parsed = await client.start({ ...JSON.parse(json), rotation: true });
+  const login = cluster.login("ada", { ...JSON.parse(json), rotation: "body" });
+  return [refresh_token, parsed.refresh_token, login.refreshToken, login.headers.authorization];
+}
+
+export async function mistakes(): Promise<[StartedSession, TestLogin, string]> {
+  return [
+    // @ts-expect-error A rotating session has no session token.
+    await client.start({ user_id: "ada", rotation: true }),
+    // @ts-expect-error A rotating login has no session token.
+    cluster.login("ada", { rotation: "body" }),
+    // @ts-expect-error Only a rotating session has a refresh token.
+    (await client.start({ user_id: "ada" })).refresh_token,
+  ];
+}
