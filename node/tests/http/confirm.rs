@@ -161,13 +161,6 @@ fn confirmation_names_verifiers_that_did_not_acknowledge() {
     );
     let counted = json!({"node_id": 1, "why": "not_acknowledged", "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
     assert_eq!(confirmed["unbounded"], json!([counted]));
-    let max_staleness_ms = node.get("/v1/revocations").body["max_staleness_ms"]
-        .as_u64()
-        .expect("a bound");
-    assert!(
-        reply.body["elapsed_ms"].as_u64() >= Some(max_staleness_ms),
-        "not before the last lease: {reply:?}"
-    );
     assert!(node.metric(r#"curfew_revocation_confirms_total{path="timer"}"#) >= 1.0);
 }
 

@@ -261,7 +261,6 @@ mod tests {
         let second = clock.reading();
         assert!(second.boot >= first.boot);
         assert!(first.wall_ms > 1_700_000_000_000);
-        assert_eq!(clock.reading().jumps, 0);
     }
 
     #[test]

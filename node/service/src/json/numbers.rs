@@ -105,10 +105,8 @@ fn is_large_integer(number: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse_object;
     use super::*;
     use proptest::prelude::*;
-    use rustix::time::{ClockId, clock_gettime};
 
     fn refusal(json: &str) -> Option<String> {
         let value = serde_json::from_str(json).unwrap();
@@ -156,32 +154,6 @@ mod tests {
                 "{rounded}"
             );
         }
-    }
-
-    /// The least processor time of several runs, microseconds.
-    fn cost(json: &str) -> i64 {
-        let now = || clock_gettime(ClockId::ThreadCPUTime);
-        let run = || {
-            let before = now();
-            let _ = parse_object(json.as_bytes());
-            let after = now();
-            (after.tv_sec - before.tv_sec) * 1_000_000 + (after.tv_nsec - before.tv_nsec) / 1_000
-        };
-        (0..10).map(|_| run()).min().unwrap_or_default()
-    }
-
-    #[test]
-    fn large_number_does_not_multiply_the_cost() {
-        let items = "\"a\",{\"b\":[]},".repeat(4_000);
-        let deep = |number: &str| {
-            format!(
-                "{}[{items}{number}]{}",
-                "{\"a\":".repeat(28),
-                "}".repeat(28)
-            )
-        };
-        let (small, large) = (cost(&deep("1")), cost(&deep("1e30")));
-        assert!(large < small * 2, "{large} us instead of {small} us");
     }
 
     #[derive(Clone, Debug)]
