@@ -14,12 +14,24 @@ use curfew_http::types::{
     AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
     RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
 };
-use curfew_model::domain::ROOT_KEY_NAME;
+use curfew_model::domain::{ROOT_KEY_NAME, SessionId};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::HashMap;
 
 pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), CliError> {
+    if let SessionVerb::Revoke(revoke) = &args.verb
+        && let Some(id) = &revoke.which.session_id
+        && id.parse::<SessionId>().is_err()
+    {
+        // A clap value parser would print the value, which may be a credential.
+        return Err(CliError::Usage(
+            "nothing was revoked, because the argument is not a session ID (ses_ followed by 22 \
+             characters). To revoke a user's sessions, use --user USER. For a session token or a \
+             JWT, use --token-file or --jwt-file"
+                .to_owned(),
+        ));
+    }
     let (server, api_key) = (args.target.first_api()?, args.target.api_key()?);
     let confirms =
         matches!(&args.verb, SessionVerb::Revoke(args) if args.confirm.confirm.is_some());

@@ -575,13 +575,24 @@ fn credentials_come_from_files_or_standard_input() {
 }
 
 #[test]
+fn revoke_rejects_a_malformed_session_id_without_printing_it() {
+    for value in ["ada", "ses_1", "cft_secret"] {
+        let args = ["session", "revoke", value];
+        let result = KeyFileDir::new().run("http://127.0.0.1:0", &args, "");
+        assert_eq!(result.code, 2, "{result:?}");
+        assert!(result.err.contains("--user"), "{result:?}");
+        assert!(!result.err.contains(value), "{result:?}");
+    }
+}
+
+#[test]
 fn revocation_says_how_many_sessions_ended() {
     let revoked =
         |n: u64| json!({"revoked": n, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
     let (url, played) = server(vec![answer(200, &revoked(0)), answer(200, &revoked(12))]);
     let keyed = KeyFileDir::new();
     assert_eq!(
-        keyed.run(&url, &["session", "revoke", "ses_1"], "").out,
+        keyed.run(&url, &["session", "revoke", SESSION_ID], "").out,
         "0 sessions revoked at position 7f3ac210.7 in 2 ms: no active session matched\n"
     );
     let args = [
@@ -598,7 +609,7 @@ fn revocation_says_how_many_sessions_ended() {
         "12 sessions would be revoked; nothing was changed\n"
     );
     let seen = played.join().unwrap();
-    assert_eq!(seen[0].body, json!({"session_id": "ses_1"}));
+    assert_eq!(seen[0].body, json!({"session_id": SESSION_ID}));
     assert_eq!(
         seen[1].body,
         json!({"user_id": "u", "except_session_id": "ses_1", "dry_run": true})

@@ -485,3 +485,32 @@ fn session_stays_active_until_its_last_idle_expiry() {
         time(&last, "last_seen_at") >= until
     });
 }
+
+#[test]
+fn revocation_warns_about_a_malformed_session_id() {
+    let node = node();
+    let session = node.start("mistaken-id");
+    for (id, is_malformed) in [
+        ("mistaken-id", true),
+        (session.token.as_str(), true),
+        ("ses_AAAAAAAAAAAAAAAAAAAAAA", false),
+    ] {
+        let body = json!({"session_id": id});
+        let dry_run = json!({"session_id": id, "dry_run": true});
+        for response in [
+            node.post("/v1/sessions/revoke", &body),
+            node.post("/v1/sessions/revoke", &dry_run),
+            node.ask("DELETE", &format!("/v1/sessions/{id}"), None),
+            node.ask_as(&session.token, "POST", "/v1/devices/end", Some(&body)),
+        ] {
+            let response = response.expect(200, "");
+            assert_eq!(response.body["revoked"], 0);
+            assert!(!response.text.contains(id), "{response:?}");
+            if is_malformed {
+                assert!(response.text_of("/warnings/0").contains("user_id"));
+            } else {
+                assert_eq!(response.body.get("warnings"), None);
+            }
+        }
+    }
+}

@@ -7,7 +7,7 @@
 use super::device::{Attributes, DeviceActor};
 use super::device_name::device_name;
 use super::end::target_tag;
-use super::ended::{EndedSessions, ended};
+use super::ended::{EndedSessions, ended, session_id_warning};
 use crate::format::cursor::List;
 use crate::format::display::display;
 use crate::format::page::page;
@@ -116,7 +116,10 @@ impl ReadRequest for ListDevices {
 }
 
 /// `POST /v1/devices/end`
-pub(crate) struct EndDevices(RevokeTarget);
+pub(crate) struct EndDevices {
+    target: RevokeTarget,
+    warning: Option<&'static str>,
+}
 
 /// The devices to log out. Send `session_id` for one device, or `others` for all other devices.
 #[derive(Deserialize, JsonSchema)]
@@ -129,6 +132,7 @@ pub(crate) struct EndDevicesRequest {
 impl WriteRequest for EndDevices {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let EndDevicesRequest { session_id, others } = call.body().await?.read()?;
+        let warning = session_id.as_deref().and_then(session_id_warning);
         let (target, shown) = match (session_id, others) {
             (Some(id), None | Some(false)) if !id.is_empty() => {
                 let id = find::id_or_nobodys(&id);
@@ -151,16 +155,20 @@ impl WriteRequest for EndDevices {
             }
         };
         call.selects(Some(shown), None);
-        Ok(Self(target))
+        Ok(Self { target, warning })
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        Ok(call.service().end(&self.0, Some(REASON), false).await?)
+        Ok(call
+            .service()
+            .end(&self.target, Some(REASON), false)
+            .await?)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let counted = EndedSessions {
             revoked: written.count.unwrap_or(0),
+            warning: self.warning,
             ..EndedSessions::default()
         };
         ended(
@@ -168,7 +176,7 @@ impl WriteRequest for EndDevices {
             written,
             counted,
             ConfirmLevel::Quorum,
-            &target_tag(&self.0),
+            &target_tag(&self.target),
             None,
         )
         .await

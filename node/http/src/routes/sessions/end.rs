@@ -1,6 +1,6 @@
 //! Revokes sessions, selected by ID, credential, user, application, or creation time.
 
-use super::ended::{EndedSessions, answer, ended};
+use super::ended::{EndedSessions, answer, ended, session_id_warning};
 use super::input;
 use super::keep_receipt::{ReceiptSubject, ReceiptTarget};
 use super::store_report::StoreReport;
@@ -57,7 +57,9 @@ pub(crate) struct EndSession(CheckedRevoke);
 
 impl WriteRequest for EndSession {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let id = find::id_or_nobodys(&call.part("session_id")?);
+        let id = call.part("session_id")?;
+        let warning = session_id_warning(&id);
+        let id = find::id_or_nobodys(&id);
         let target = match etag::if_match(call.headers())? {
             expected if expected.is_given() => RevokeTarget::Version(id, expected),
             _ => RevokeTarget::Id(id),
@@ -86,6 +88,7 @@ impl WriteRequest for EndSession {
             reason,
             confirm: in_body.or(in_query).unwrap_or_default(),
             dry_run: false,
+            warning,
         }))
     }
 
@@ -140,6 +143,7 @@ impl CheckedRevoke {
         let RevokeTarget::User(user, only) = &self.target else {
             return EndedSessions {
                 revoked,
+                warning: self.warning,
                 ..EndedSessions::default()
             };
         };
@@ -164,6 +168,7 @@ impl CheckedRevoke {
             revoked,
             stored_sessions: reports.filter(may_hide_the_user).collect(),
             applications: Some(applications),
+            warning: None,
         }
     }
 }
@@ -246,6 +251,7 @@ pub(crate) struct CheckedRevoke {
     reason: Option<String>,
     confirm: ConfirmLevel,
     dry_run: bool,
+    warning: Option<&'static str>,
 }
 
 impl CheckedRevoke {
@@ -262,6 +268,7 @@ impl CheckedRevoke {
             ));
         }
         Ok(Self {
+            warning: body.session_id.as_deref().and_then(session_id_warning),
             target: target(body)?,
             reason,
             confirm,

@@ -14,7 +14,7 @@ use actix_web::http::header::{ACCEPT, HeaderMap};
 use bytes::Bytes;
 use curfew_consensus::feed::event;
 use curfew_consensus::raft::Reports;
-use curfew_model::domain::{LogIndex, Position};
+use curfew_model::domain::{LogIndex, Position, SessionId};
 use curfew_platform::clock::BootTime;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
@@ -41,6 +41,9 @@ pub struct SessionsEnded {
     /// identify.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
+    /// Likely mistakes in the request, such as a `session_id` that cannot be a session ID.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     pub index: LogIndex,
     pub position: String,
     /// The nodes and verifiers that acknowledged the revocation. Included only with
@@ -84,6 +87,16 @@ pub(super) struct EndedSessions {
     pub(super) revoked: u64,
     pub(super) applications: Option<BTreeMap<String, u64>>,
     pub(super) stored_sessions: Vec<StoreReport>,
+    pub(super) warning: Option<&'static str>,
+}
+
+/// Returns a warning if `id` cannot be a session ID. It omits the value, which may be a credential.
+pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
+    id.parse::<SessionId>().is_err().then_some(
+        "nothing was revoked, because session_id is not a session ID (ses_ followed by 22 \
+         characters); to revoke by user or credential, send user_id, session_token, or session_jwt \
+         to POST /v1/sessions/revoke",
+    )
 }
 
 /// A confirmation that has ended, and the position of its receipt if the cluster will keep one.
@@ -95,6 +108,7 @@ impl SessionsEnded {
             revoked: counted.revoked,
             applications: counted.applications,
             stored_sessions: counted.stored_sessions,
+            warnings: counted.warning.into_iter().map(str::to_owned).collect(),
             index: at.index,
             position: at.to_string(),
             confirmed: None,
