@@ -23,6 +23,8 @@ mod verify;
 #[cfg(test)]
 mod attacks;
 #[cfg(test)]
+mod differential;
+#[cfg(test)]
 mod fixtures;
 #[cfg(test)]
 mod vectors;
