@@ -197,7 +197,7 @@ names! {
     Counter Count KEYED_WRITES_REPLAYED_TOTAL = "curfew_keyed_writes_replayed_total":
         "Retried writes for which this node returned the response recorded under the same Idempotency-Key.";
     Counter Count AUDIT_DROPPED_TOTAL = "curfew_audit_dropped_total":
-        "Audit log entries (revocations, reads, and rejected requests) that were dropped because this node's queue was full.";
+        "Audit log entries (revocations, reads, and rejected requests) that were dropped because this node's queue or the leader's disk was full.";
     Counter Count PROVIDER_TOKENS_TOTAL = "curfew_provider_tokens_total" {provider, result}:
         "Logout tokens and Shared Signals events received by this node; labels `provider`, `result`: accepted, repeated, ignored, refused, failed.";
     Gauge Count PROVIDER_FAILING = "curfew_provider_failing" {provider}:

@@ -7,6 +7,7 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use cluster_tests::{binary, clock};
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 
 #[test]
@@ -39,6 +40,9 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         "HSET sess:hash a 1 b 2",
         "SET p:a 1",
         "SET p:b 1",
+        "SET p:lock 1 EX 3600",
+        "SET sess:viewed 1 EX 3600",
+        r#"SET sess:login {"cookie":{},"passport":{"user":"bob"}}"#,
         "HSET p:hash a 1 b 2",
         &format!("SET sess:big {}", "x".repeat(60_000)),
     ] {
@@ -92,6 +96,53 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         rejection.as_ref().is_some_and(|it| it.starts_with("OOM")),
         "{rejection:?}"
     );
+
+    // Use up the space above the reserve, including any that the node frees in the meantime.
+    let is_rejected = |command: &str| matches!(run(command), RedisAnswer::Error(error) if error.starts_with("OOM"));
+    let filler = format!(
+        "/proc/{}/root{}/filler",
+        cluster.pid(1),
+        cluster.data_dir(1).display()
+    );
+    let mut filler = fs::File::create(filler).expect("a file on the node's disk");
+    wait_for("only the reserve is left", || {
+        let disk = rustix::fs::fstatvfs(&filler).expect("the free space");
+        let excess = (disk.f_bavail * disk.f_frsize).saturating_sub(2 << 20);
+        io::copy(&mut io::repeat(0).take(excess), &mut filler).expect("written");
+        (excess == 0 && cluster.metric(1, "curfew_store_free_bytes") < 3e6).then_some(())
+    });
+    let expiry = run("PEXPIRETIME sess:viewed");
+    let value = || RedisAnswer::Value(Some("1".into()));
+    for (command, expected) in [
+        ("GET sess:viewed", value()),
+        ("GETEX sess:viewed EX 7200", value()),
+        ("GETEX p:lock EX 7200", value()),
+        ("EXPIRE sess:viewed 7200", RedisAnswer::Number(1)),
+        ("EXPIRE sess:viewed 7200 GT", RedisAnswer::Number(1)),
+    ] {
+        assert_eq!(run(command), expected, "{command}");
+    }
+    assert!(!is_rejected("SET sess:viewed 1 EX 7200"));
+    assert!(is_rejected("PERSIST sess:viewed"));
+    assert!(is_rejected("EXPIRE p:lock 7200"));
+    assert_eq!(run("PEXPIRETIME sess:viewed"), expiry);
+
+    let refusals = || cluster.metric(1, "curfew_redis_refusals_total");
+    let before = refusals();
+    run("EXPIRE sess:viewed 7200");
+    assert!(refusals() > before);
+
+    assert_eq!(run("EXPIRE sess:viewed 600"), RedisAnswer::Number(1));
+    assert!(matches!(
+        run("TTL sess:viewed"),
+        RedisAnswer::Number(..=600)
+    ));
+    let logout = r#"{"cookie":{},"passport":{},"flash":"logged-out"}"#;
+    run(&format!("SET sess:login {logout}"));
+    assert_eq!(
+        run("GET sess:login"),
+        RedisAnswer::Value(Some(logout.into()))
+    );
     assert_eq!(run("DEL sess:big"), RedisAnswer::Number(1));
     assert_eq!(client.revoke(1, &session).done("a revocation").count, 1);
 }
@@ -134,7 +185,7 @@ fn findings_of_the_only_disk_end() {
 
 /// Gives a node a dedicated 60 MB disk, which is below a leader's minimum free space. Returns
 /// whether the current user has permission to do so.
-fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
+pub(super) fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
     const ALONE: &str = "unshare --user --map-root-user --mount";
     if !succeeds(&format!("{ALONE} mount -t tmpfs tmpfs /mnt")) {
         test_support::skip("this user may not mount a tmpfs in a namespace");
@@ -152,7 +203,7 @@ fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
     true
 }
 
-fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
+pub(super) fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
     let (pid, disk) = (cluster.pid(node), cluster.data_dir(node).display());
     assert!(succeeds(&format!(
         "nsenter --target {pid} --user --mount --preserve-credentials mount --options-mode ignore -o remount,size={megabytes}m '{disk}'"

@@ -95,6 +95,9 @@ async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
         return Ok(change(call.store).await?.into());
     }
     let is_changed = call.store.atomically(async |store| {
+        if !store.is_plain(call.key()) {
+            store.allow_skipped_renewal();
+        }
         let is_allowed = |current| {
             rules
                 .iter()

@@ -60,6 +60,7 @@ pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
         set_exclusive_option(&mut expiry, read_expiry(option, &mut rest, "PERSIST")?)?;
     }
     let renewed = call.store.atomically(async |store| {
+        store.allow_skipped_renewal();
         let found = string(store, call.key()).await?;
         match expiry.filter(|_| found.is_some()) {
             None => {}

@@ -2,6 +2,7 @@
 //! maintenance actor flushes the queue once per second.
 
 use super::proposer::Proposer;
+use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_model::command::{Command, Outcome};
 use curfew_model::domain::{AuditRecord, CommandId, Timestamp};
 use curfew_platform::random;
@@ -118,6 +119,13 @@ impl AuditQueue {
                 .map(|done| done.outcome)
             {
                 Ok(Outcome::Refused(refusal)) => format!("{refusal:?}"),
+                // The leader rejects a batch only if it records no change. Retrying it would block
+                // the records of later revocations.
+                Err(ProposeError::NotDone(NotDone::DiskFull)) => {
+                    metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(records.len() as u64);
+                    *batch = None;
+                    continue;
+                }
                 Err(error) => error.to_string(),
                 Ok(_) => {
                     *batch = None;

@@ -243,7 +243,7 @@ impl Actors {
     /// the new last-seen time, even if that time has not been committed yet.
     ///
     /// # Errors
-    /// If a required commit failed, or the session ended in the meantime.
+    /// If a required commit failed for a reason other than a full disk, or the session has ended.
     pub async fn seen(
         &self,
         session: &Arc<Session>,
@@ -439,7 +439,11 @@ impl Actors {
                 posted,
             })
             .map_err(|_| NotDone::Overloaded("mailbox"))?;
-        committed.await.map_err(|_| NotDone::Draining)??;
+        match committed.await.map_err(|_| NotDone::Draining)? {
+            // A full disk must not fail a read. The session keeps its previous idle deadline.
+            Ok(()) | Err(ProposeError::NotDone(NotDone::DiskFull)) => {}
+            Err(error) => return Err(error.into()),
+        }
         let now = self.shared.proposer.now();
         let state = self.shared.proposer.view().read();
         let active = state

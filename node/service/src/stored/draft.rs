@@ -75,6 +75,8 @@ pub(super) struct Draft {
     pub(super) plain_writes: Vec<PlainWrite>,
     /// Whether the transaction has asked for more than one entry can do. Then nothing is written.
     pub(super) refused: Option<Problem>,
+    /// Whether a transaction that only renews keys succeeds even if the disk is full.
+    pub(super) may_skip_renewal: bool,
 }
 
 /// One key of a transaction.

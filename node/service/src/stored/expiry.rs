@@ -2,10 +2,10 @@
 
 use super::draft::Present;
 use super::handle::{Lifetime, StoredSessions, token_of};
-use crate::error::Problem;
+use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use curfew_model::command::{AskedLifetime, Command, PlainChange, RenewStoredSession};
-use curfew_model::domain::StoredLifetime;
+use curfew_model::domain::{RefusalKind, StoredLifetime};
 use curfew_telemetry::names;
 use std::sync::PoisonError;
 
@@ -62,10 +62,35 @@ impl StoredSessions<'_> {
         lifetime: AskedLifetime,
     ) -> Result<bool, Problem> {
         self.note_use(&present.session).await;
-        match self.renew_command(present, lifetime) {
-            Some(renew) => Ok(self.write(Command::RenewStoredSession(renew)).await? > 0),
-            None => Ok(true),
+        let Some(renew) = self.renew_command(present, lifetime) else {
+            return Ok(true);
+        };
+        match self.write(Command::RenewStoredSession(renew)).await {
+            Err(problem) if problem.kind() == Kind::DiskFull => {
+                self.report_skipped_renewal();
+                Ok(true)
+            }
+            renewed => Ok(renewed? > 0),
         }
+    }
+
+    /// Lets the current transaction succeed on a full disk if it only renews keys. This is not the
+    /// default, because a client that extends a lock must learn that the extension failed.
+    pub fn allow_skipped_renewal(self) {
+        if let Some(draft) = self.draft {
+            draft.borrow_mut().may_skip_renewal = true;
+        }
+    }
+
+    pub(super) fn report_skipped_renewal(self) {
+        let service = self.call.service;
+        let error = "a TTL was not renewed because the disk is full; the key keeps its previous expiration time";
+        service.refusals.note(
+            &service.cluster,
+            self.application(),
+            RefusalKind::Quota,
+            error,
+        );
     }
 
     /// Returns `None` if the current expiration time is sufficient.

@@ -13,8 +13,8 @@ use crate::write::in_part;
 use curfew_consensus::propose::NotDone;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
-    AskedLifetime, Command, PutCondition, RemoveCondition, StoreSession, StoredVersion,
-    StoredWrite, Transaction,
+    AskedLifetime, Command, PlainChange, PutCondition, RemoveCondition, StoreSession,
+    StoredVersion, StoredWrite, Transaction,
 };
 use curfew_model::domain::{Link, TokenHash};
 use curfew_telemetry::names;
@@ -189,7 +189,15 @@ impl StoredSessions<'_> {
             .filter_map(|key| key.found.as_ref());
         self.audit_ends(ended.clone().map(|found| &found.session));
         let is_done = if self.call.state().has_level(APPLICATIONS_LEVEL) {
-            let is_done = self.write_together(Transaction { read, writes }).await?;
+            let may_skip =
+                draft.may_skip_renewal && watched.is_empty() && writes.iter().all(is_renewal);
+            let is_done = match self.write_together(Transaction { read, writes }).await {
+                Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
+                    self.report_skipped_renewal();
+                    return Ok(true);
+                }
+                result => result?,
+            };
             if is_done {
                 metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(started);
                 metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended.count() as u64);
@@ -317,6 +325,14 @@ impl StoredSessions<'_> {
             self.call.arrival.note_progress(started, clock.boot());
         }
         Ok(())
+    }
+}
+
+fn is_renewal(write: &StoredWrite) -> bool {
+    match write {
+        StoredWrite::Renew(_) => true,
+        StoredWrite::Plain(write) => matches!(write.change, PlainChange::Expire(_)),
+        StoredWrite::Store(_) | StoredWrite::End(_) => false,
     }
 }
 

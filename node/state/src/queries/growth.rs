@@ -6,20 +6,33 @@
 
 use crate::State;
 use curfew_model::command::{
-    Command, HashUpdate, PlainChange, PlainWrite, StoreSession, StoredWrite,
+    Command, HashUpdate, PlainChange, PlainWrite, Refresh, RenewStoredSession, StoreSession,
+    StoredWrite, WebhookChange,
 };
-use curfew_model::domain::{Timestamp, plain_slot};
+use curfew_model::domain::{AuditKind, AuditRecord, RefreshAction, Timestamp, plain_slot};
+
+/// Clients round TTLs to seconds, so a smaller difference does not count as shortening a TTL.
+const TTL_ROUNDING_MS: u64 = 1_000;
 
 /// How a command uses disk space, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiskUse {
-    /// Adds no application data, and needs only a small log entry.
+    /// Revokes, deletes, or maintains the cluster. Only these commands may use the disk reserve.
     Minimal,
-    /// Replaces a value to delete something from it. This is how `HDEL` reaches the log, and how
-    /// some frameworks log a user out. The log entry contains the entire new value.
+    /// Adds no application data, but must not use the reserve. Examples are renewals and `HDEL`.
     Rewrite,
     /// Adds application data.
     Growth,
+}
+
+impl DiskUse {
+    fn minimal_if(may_use_reserve: bool) -> Self {
+        if may_use_reserve {
+            Self::Minimal
+        } else {
+            Self::Rewrite
+        }
+    }
 }
 
 impl State {
@@ -33,13 +46,24 @@ impl State {
             Command::StoreSession(store) => self.session_disk_use(store, now),
             Command::WritePlain(write) => self.plain_disk_use(write, now),
             Command::Transaction(transaction) => {
-                let uses = transaction.writes.iter().map(|write| match write {
-                    StoredWrite::Store(store) => self.session_disk_use(store, now),
-                    StoredWrite::Plain(write) => self.plain_disk_use(write, now),
-                    StoredWrite::End(_) | StoredWrite::Renew(_) => DiskUse::Minimal,
-                });
-                uses.max().unwrap_or(DiskUse::Minimal)
+                self.transaction_disk_use(&transaction.writes, now)
             }
+            Command::RenewStoredSession(renew) => self.renewal_disk_use(renew, now),
+            Command::Refresh(refresh) => DiskUse::minimal_if(self.is_token_reused(refresh, now)),
+            Command::Audit(records) => DiskUse::minimal_if(records.iter().any(records_a_change)),
+            Command::NoteProvider(note) => DiskUse::minimal_if(note.stream.is_some()),
+            Command::ChangeWebhook(webhook) => {
+                DiskUse::minimal_if(!matches!(webhook.change, WebhookChange::Add(_)))
+            }
+
+            // Usage tracking, and setting up applications.
+            Command::Touch(_)
+            | Command::NoteApiKeys(_)
+            | Command::CreateApiKey(_)
+            | Command::AddApplication(_)
+            | Command::SetFields(_)
+            | Command::OpenImport(_)
+            | Command::AddProvider(_) => DiskUse::Rewrite,
 
             // Revocation, expiration, and deletion.
             Command::Revoke(_)
@@ -53,10 +77,8 @@ impl State {
             | Command::LogOut(_)
             | Command::ContinueLogout(())
             | Command::KeepReceipt(_)
-            // Reads and renewals of existing sessions.
-            | Command::Touch(_)
-            | Command::Refresh(_)
-            | Command::RenewStoredSession(_)
+            // These update a tombstone at most twice. Without them, a logout could be dropped as a
+            // late save.
             | Command::NoteSessionRead(_)
             | Command::NoteApplicationRead(_)
             // Administration, which an operator may need to resolve the problem.
@@ -69,20 +91,14 @@ impl State {
             | Command::SetIssuer(_)
             | Command::SetJwtTyp(_)
             | Command::SetAuditEntriesMax(_)
-            | Command::SetFields(_)
-            | Command::CreateApiKey(_)
             | Command::RotateApiKey(_)
             | Command::RevokeApiKey(_)
             | Command::CreateInvitation(_)
             | Command::UseInvitation(_)
             | Command::RevokeInvitation(_)
-            | Command::AddApplication(_)
             | Command::RemoveApplication(_)
-            | Command::OpenImport(_)
             | Command::ChangeCa(_)
-            | Command::AddProvider(_)
             | Command::RemoveProvider(_)
-            | Command::ChangeWebhook(_)
             // Key management and background maintenance.
             | Command::RotateSigningKey(_)
             | Command::WithdrawSigningKey(_)
@@ -94,13 +110,50 @@ impl State {
             | Command::BoundSessionBytes(_)
             | Command::ShareAuditLog(())
             | Command::RaiseLevel(_)
-            | Command::Audit(_)
             | Command::Note(_)
-            | Command::NoteApiKeys(_)
             | Command::NoteAccepting(_)
-            | Command::NoteProvider(_)
             | Command::NoteDelivery(_) => DiskUse::Minimal,
         }
+    }
+
+    fn transaction_disk_use(&self, writes: &[StoredWrite], now: Timestamp) -> DiskUse {
+        let disk_use = |write: &StoredWrite| match write {
+            StoredWrite::Store(store) => self.session_disk_use(store, now),
+            StoredWrite::Plain(write) => self.plain_disk_use(write, now),
+            StoredWrite::Renew(renew) => self.renewal_disk_use(renew, now),
+            StoredWrite::End(_) => DiskUse::Minimal,
+        };
+        let ends_session = |write: &StoredWrite| {
+            matches!(write, StoredWrite::End(_) | StoredWrite::Store(_))
+                && disk_use(write) == DiskUse::Minimal
+        };
+        match writes.iter().map(disk_use).max() {
+            // A renewal must not block a logout in the same transaction.
+            Some(DiskUse::Rewrite) => DiskUse::minimal_if(writes.iter().any(ends_session)),
+            highest => highest.unwrap_or(DiskUse::Minimal),
+        }
+    }
+
+    /// Shortening a TTL schedules a deletion. It must be admitted, because the session service
+    /// reports a rejected renewal as a success.
+    fn renewal_disk_use(&self, renew: &RenewStoredSession, now: Timestamp) -> DiskUse {
+        DiskUse::minimal_if(self.session_by_rev(renew.rev).is_some_and(|session| {
+            let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, session.user_id.is_some());
+            let old = lifetime(self.data(session.rev).and_then(|data| data.ttl_ms));
+            let new_ms = lifetime(renew.ttl_ms)
+                .asked_ms
+                .saturating_add(TTL_ROUNDING_MS);
+            // Repeating a fixed deadline trims only the renewal margin, so the margin counts only
+            // if it makes up most of the remaining time.
+            new_ms < old.left_ms(session.expires_at, now)
+                || new_ms < session.expires_at.ms_since(now) / 2
+        }))
+    }
+
+    fn is_token_reused(&self, refresh: &Refresh, now: Timestamp) -> bool {
+        self.active_by_token(&refresh.token.secret, now)
+            .and_then(|session| session.rotation)
+            .is_some_and(|rotation| rotation.action(&refresh.token, now) == RefreshAction::Revoke)
     }
 
     fn session_disk_use(&self, store: &StoreSession, now: Timestamp) -> DiskUse {
@@ -111,7 +164,9 @@ impl State {
         let is_logout =
             session.user_id.is_some() && store.user_id.is_none() && !store.facts.is_unreadable;
         let old = self.data(session.rev);
-        if is_logout || old.is_some_and(|old| store.data.0.len() < old.data.0.len()) {
+        if is_logout {
+            DiskUse::minimal_if(self.blocking_tombstone(Some(&session), store).is_none())
+        } else if old.is_some_and(|old| store.data.0.len() < old.data.0.len()) {
             DiskUse::Rewrite
         } else {
             DiskUse::Growth
@@ -130,9 +185,21 @@ impl State {
             PlainChange::Add(_) | PlainChange::Import(_) | PlainChange::UpdateHash(_) => {
                 DiskUse::Growth
             }
-            PlainChange::Expire(_) | PlainChange::Delete(()) | PlainChange::DeleteImported(()) => {
-                DiskUse::Minimal
+            PlainChange::Expire(ttl_ms) => {
+                let old = self.plain_value(&plain_slot(&write.application, &write.token), now);
+                DiskUse::minimal_if(old.zip(*ttl_ms).is_some_and(|(old, ttl_ms)| {
+                    let new_expiry = now.plus_ms(ttl_ms).plus_ms(TTL_ROUNDING_MS);
+                    old.content
+                        .expires_at
+                        .is_none_or(|expiry| new_expiry < expiry)
+                }))
             }
+            PlainChange::Delete(()) | PlainChange::DeleteImported(()) => DiskUse::Minimal,
         }
     }
+}
+
+fn records_a_change(record: &AuditRecord) -> bool {
+    matches!(record.kind(), AuditKind::Change | AuditKind::Revocation)
+        && record.code.as_deref() != Some("disk_full")
 }

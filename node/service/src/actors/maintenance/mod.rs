@@ -60,6 +60,8 @@ pub(super) struct Maintenance {
     touches: Touches,
     /// Whether a proposal of last-seen times is in progress.
     touching: bool,
+    /// Whether a full disk has been logged since last-seen times were last written.
+    has_logged_full_disk: bool,
     /// Whether a proposal of used API keys is in progress.
     noting: bool,
     /// Whether the audit log is being written.
@@ -95,6 +97,7 @@ impl Maintenance {
             shared,
             touches: Touches::default(),
             touching: false,
+            has_logged_full_disk: false,
             noting: false,
             auditing: false,
             on_duty: false,
@@ -138,7 +141,15 @@ impl Maintenance {
     ) {
         self.touching = false;
         match &ending {
+            Err(ProposeError::NotDone(NotDone::DiskFull)) if !self.has_logged_full_disk => {
+                self.has_logged_full_disk = true;
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "last-seen times are not being recorded because the disk is full; sessions in use can reach their idle timeout until you free up space"
+                );
+            }
             Ok(_) => {
+                self.has_logged_full_disk = false;
                 self.shared
                     .counters
                     .touches_sent

@@ -64,3 +64,19 @@ async fn calls_wait_while_there_is_no_leader() {
     assert!(house.actors.finish_audit().await);
     assert_eq!(written(&house), ["/admin/v1/policy", "/v1/sessions/revoke"]);
 }
+
+#[actix_rt::test]
+async fn batch_rejected_by_a_full_disk_does_not_block_later_records() {
+    let house = House::new();
+    *house.proposer.fails.lock().unwrap() = Some(NotDone::DiskFull.into());
+    house
+        .actors
+        .audit(Audited::Read, record("/admin/v1/policy"));
+    assert!(house.actors.finish_audit().await);
+    *house.proposer.fails.lock().unwrap() = None;
+    house
+        .actors
+        .audit(Audited::Revocation, record("/v1/sessions/revoke"));
+    assert!(house.actors.finish_audit().await);
+    assert_eq!(written(&house), ["/v1/sessions/revoke"]);
+}

@@ -821,6 +821,12 @@ async fn near_idle_expiry_a_touch_is_committed_first() {
         house.actors.seen(&session, near).await,
         Err(NotDone::NoLeader.into())
     );
+    *house.proposer.fails.lock().unwrap() = Some(NotDone::DiskFull.into());
+    assert_eq!(
+        house.actors.seen(&session, near).await,
+        Ok(session.clone()),
+        "a full disk leaves the session readable and unchanged"
+    );
     *house.proposer.fails.lock().unwrap() = None;
 
     house.proposer.apply(Command::Revoke(Revoke {

@@ -1,7 +1,7 @@
 //! Refresh token histories that depend on cluster time or on the order of log entries.
 
-use crate::OldSessions;
 use crate::tests::*;
+use crate::{DiskUse, OldSessions};
 use curfew_model::command::Refresh;
 use curfew_model::domain::{Fingerprint, HashedRefreshToken, ROTATION_AGE_MIN_MS};
 
@@ -141,5 +141,18 @@ fn rotation_cannot_escape_a_user_revocation() {
             Refusal::SessionEnded(_)
         ));
         assert_eq!(world.state.count_active_at(world.now), 0);
+    }
+}
+
+#[test]
+fn only_a_reused_token_may_use_the_disk_reserve() {
+    let world = World::with_rotation();
+    for (parent, expected) in [(0, DiskUse::Rewrite), (5, DiskUse::Minimal)] {
+        let refresh = Command::Refresh(Refresh {
+            token: world.issue(parent, 10),
+            by: "shop".to_owned(),
+        });
+        let now = world.now.plus_ms(ROTATION_AGE_MIN_MS);
+        assert_eq!(world.state.disk_use(&refresh, now), expected);
     }
 }
