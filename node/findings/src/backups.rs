@@ -73,7 +73,7 @@ impl Backups<'_> {
                 .in_short("Another cluster's backups")
                 .step("Compare the clusters with `curfew backup list DESTINATION`.")
                 .step("If you need the other cluster's data, stop this cluster and run `curfew restore DESTINATION --cluster ID --replace`.")
-                .step("Otherwise, run `curfew backup delete DESTINATION --cluster ID`, or give each cluster a separate destination.")
+                .step("Otherwise, move the other cluster's backups aside, or give each cluster a separate destination.")
         })
     }
 

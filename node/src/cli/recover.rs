@@ -180,12 +180,12 @@ fn is_listening(address: &str) -> bool {
 
 fn how_others_join(config: &Config) -> &'static str {
     if !config.cluster.join.is_empty() && !Joined::is_in(&config.node.data_dir) {
-        "then start the others with an empty data directory, and with cluster.join set to this node; run `curfew cluster admit ID` for each\n\
+        "then move the other nodes' data directories aside, and start those nodes with cluster.join set to this node; run `curfew cluster admit ID` for each\n\
          warning: remove cluster.peers from their settings first, or they form a second cluster"
     } else if config.cluster.peers.len() > 1 {
-        "then start the others with an empty data directory; run `curfew cluster admit ID` for each"
+        "then move the other nodes' data directories aside, and start those nodes; run `curfew cluster admit ID` for each"
     } else {
-        "then other machines can join with an empty data directory: `curfew cluster invite`"
+        "then other machines can join after you move their data directories aside: `curfew cluster invite`"
     }
 }
 

@@ -104,14 +104,14 @@ fn run_as_owner(
     if args.drill {
         console.note(&format!(
             "the drill succeeded. This copy never fences cluster {old} or writes to its backups\n\
-             to inspect the copy, run `curfew serve{flags}`; afterward, delete {data_dir}"
+             to inspect the copy, run `curfew serve{flags}`; afterward, move {data_dir} aside and protect it like a backup"
         ));
         return Ok(());
     }
     if let Some((archive, latest)) = fence {
         archive.mark_replaced(cluster, &latest).map_err(|error| {
             CliError::Failed(format!(
-                "the data was restored, but the old cluster is not fenced: {error}. To fence it, fix that problem, empty {data_dir}, and restore again"
+                "the data was restored, but the old cluster is not fenced: {error}. To fence it, fix that problem, move {data_dir} aside, and restore again"
             ))
         })?;
         console.note(&format!(

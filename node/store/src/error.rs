@@ -37,7 +37,7 @@ pub enum OpenError {
     },
     /// Data is missing that this disk had promised to keep.
     #[error(
-        "{} has lost data ({what}): remove this node from the cluster and add it again under a new id with an empty data directory",
+        "{} has lost data ({what}): remove this node from the cluster, move its data directory aside, and add it again under a new id",
         .path.display()
     )]
     Forgot {
@@ -48,7 +48,7 @@ pub enum OpenError {
     },
     /// The disk returned other bytes than were written.
     #[error(
-        "{} is damaged ({what}): remove this node from the cluster and add it again under a new id with an empty data directory",
+        "{} is damaged ({what}): remove this node from the cluster, move its data directory aside, and add it again under a new id",
         .path.display()
     )]
     Damaged {

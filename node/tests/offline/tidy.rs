@@ -320,7 +320,43 @@ fn defines_of(text: &str) -> bool {
 }
 
 #[test]
+fn no_message_advises_deleting_data() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut files: Vec<_> = CRATES
+        .iter()
+        .flat_map(|name| rust_files(&node.join(name)))
+        .collect();
+    files.retain(|file| advises_deleting_data(&read_text(file)));
+    assert!(
+        files.is_empty(),
+        "a message in {files:?} advises deleting data; say to move the directory aside"
+    );
+}
+
+fn advises_deleting_data(source: &str) -> bool {
+    let source = source.to_lowercase();
+    let code = source
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"));
+    let words: Vec<_> = code
+        .flat_map(str::split_whitespace)
+        .filter(|word| *word != "\\")
+        .collect();
+    let text = words.join(" ");
+    ["delete", "empty", "erase", "remove", "wipe"]
+        .iter()
+        .any(|verb| {
+            ["its data", "their data", "the data dir", "{data_dir}"]
+                .iter()
+                .any(|object| text.contains(&format!("{verb} {object}")))
+        })
+}
+
+#[test]
 fn planted_mistakes_are_found() {
+    assert!(advises_deleting_data("\"Empty its \\\n data directory\""));
+    assert!(!advises_deleting_data("\"move its data directory aside\""));
+
     let defined = |name| defines_of(&format!("pub const fn {name}() {{}}"));
     assert!(defined("of") && defined("of<'a>") && !defined("offset") && !defined("size_of"));
 

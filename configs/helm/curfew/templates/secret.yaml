@@ -26,7 +26,7 @@ is neither a Secret nor a cluster.
     {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot check whether a cluster secret exists: create a Secret as described in values.yaml, and set existingSecret" -}}
   {{- end -}}
   {{- if or .Release.IsUpgrade (include "curfew.volumes" . | fromJsonArray) -}}
-    {{- fail (printf "the Secret %s is missing, and a new one could not decrypt this cluster's data: restore it, or set existingSecret. To discard the data, uninstall the release and delete its PersistentVolumeClaims" $name) -}}
+    {{- fail (printf "the Secret %s is missing, and a new one could not decrypt this cluster's data: restore it, or set existingSecret. To start a new cluster and keep these volumes, install the chart in another namespace" $name) -}}
   {{- end -}}
 apiVersion: v1
 kind: Secret

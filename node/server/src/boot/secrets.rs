@@ -183,7 +183,7 @@ pub(super) fn open_node_key(data_dir: &Path) -> Result<NodeKey, BootError> {
     if let Some(text) =
         read_kept_secret(&path).map_err(|error| refuse(&format!("cannot be read: {error}")))?
     {
-        let damaged = "is damaged: restore a copy. Without a copy, remove this node from the cluster, and add it again with an empty data directory";
+        let damaged = "is damaged: restore a copy. Without a copy, remove this node from the cluster, move its data directory aside, and add it again";
         return NodeKey::from_text(text.reveal()).ok_or_else(|| refuse(&damaged));
     }
     let key = NodeKey::generate();

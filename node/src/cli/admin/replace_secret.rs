@@ -216,7 +216,7 @@ fn what_is_left(answer: &SecretReplaced) -> String {
         ));
     }
     steps.push(
-        "make a new backup, and delete all older backups and copies of data directories".to_owned(),
+        "make a new backup, and move all older backups and copies of data directories aside to offline storage, because the old secret decrypts them".to_owned(),
     );
     let steps: Vec<_> = (1..)
         .zip(steps)

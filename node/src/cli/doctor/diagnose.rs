@@ -77,7 +77,7 @@ fn two_clusters(probes: &[Probe]) -> Option<Finding> {
     let (second, other) = clusters.find(|(_, it)| *it != cluster)?;
     let title = format!("{first} belongs to cluster {cluster}, but {second} to cluster {other}");
     let effect = "A session that is revoked in one cluster stays active in the other.";
-    let step = "Keep one cluster. Stop the other cluster's nodes, and rejoin them with empty data directories.";
+    let step = "Keep one cluster. Stop the other cluster's nodes, move their data directories aside, and rejoin them.";
     Some(Check::ClustersDiffer.found(title, effect).step(step))
 }
 

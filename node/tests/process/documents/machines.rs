@@ -27,7 +27,7 @@ const ALLOWED: &[&str] = &[
     "tac ",
     "echo ",
     "(umask ",
-    "rm -r curfew-data",
+    "mv curfew-data old-data",
     "rm -rf curfew-data",
 ];
 /// Commands that run until they are stopped, and what they print when they are ready.
@@ -352,8 +352,8 @@ impl DocumentMachines {
         command: &str,
         is_expected: impl Fn(&Result<String, String>) -> bool,
     ) -> Result<String, String> {
-        // A node must not run while its data directory is removed.
-        if command.starts_with("rm ") {
+        // A node must not run while its data directory is moved or removed.
+        if command.starts_with("rm ") || command.starts_with("mv ") {
             for server in self.take_servers(machine) {
                 server.process.kill();
             }
