@@ -286,6 +286,8 @@ export interface components {
             revoked: number;
             /** @description The applications whose stored sessions may include logins by this user that Curfew cannot identify. */
             stored_sessions?: components["schemas"]["StoreReport"][];
+            /** @description Likely mistakes in the request, such as a `session_id` that cannot be a session ID. */
+            warnings?: string[];
         };
         /** @description The session to create. */
         StartRequest: {

@@ -406,6 +406,8 @@ class SessionsEnded(TypedDict):
     """The number of sessions that were revoked or, in a dry run, would be revoked."""
     stored_sessions: NotRequired[list[StoreReport]]
     """The applications whose stored sessions may include logins by this user that Curfew cannot identify."""
+    warnings: NotRequired[list[str]]
+    """Likely mistakes in the request, such as a `session_id` that cannot be a session ID."""
 
 
 class SessionPage(TypedDict):
