@@ -144,7 +144,7 @@ spec:
             matchLabels: { app: curfew }
       containers:
         - name: curfew
-          image: registry.example.org/curfew:0.3.0
+          image: registry.example.org/curfew:0.4.0
           args: [serve, --config, /etc/curfew/curfew.toml]
           env:
             - name: CURFEW__NODE__ID

@@ -1398,12 +1398,18 @@ fn commands_of_level_23_have_their_golden_bytes() {
     );
 }
 
+#[test]
+fn commands_of_level_24_have_their_golden_bytes() {
+    let lines = applied_lines(&mut eventful(), vec![Command::RaiseLevel(24)]);
+    assert_golden("level-24-commands.txt", &lines);
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        23,
+        24,
         "a new level needs a test with samples of its own"
     );
 }

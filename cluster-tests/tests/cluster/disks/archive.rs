@@ -199,5 +199,5 @@ fn end_of_an_upgrade_brings_a_backup() {
     cluster.kill(3);
     cluster.speaks_newest(3);
     cluster.start(3);
-    wait_for_level(23);
+    wait_for_level(24);
 }

@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// Longer than `max_staleness`, and twice the maximum election timeout.
-const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
+pub(super) const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
 
 #[test]
 fn no_copied_disk_revives_a_session() {
@@ -98,11 +98,7 @@ fn no_copied_disk_revives_a_session() {
     cluster.fresh(&[1, 2]);
     client.revoke_with_retry(1, &ann);
     cluster.start(3);
-    is_refused(
-        &cluster,
-        3,
-        "empty its data directory, and add it under a new id",
-    );
+    is_refused(&cluster, 3, "move its data directory aside");
     holds_for("the newest disk serves nothing", LONG_ENOUGH, || {
         serves_not(&cluster, &client.clone().without_retries(), 3, &ann)
     });
@@ -184,54 +180,7 @@ fn node_with_a_disk_from_before_the_cluster_grew_stops_serving() {
     });
 }
 
-/// Only the state digest can detect corruption that leaves every checksum valid.
-#[test]
-fn node_with_a_corrupted_row_stops_serving() {
-    const USER: &str = "user-with-a-corrupted-token";
-    /// Adding the CRC-32C polynomial to a record doesn't change the record's checksum.
-    const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
-    let cluster = TestCluster::formed("corrupted_row", 3);
-    let client = cluster.client("test");
-    cluster.kill(3);
-    copy(&cluster, 3, "old");
-    cluster.start(3);
-    let session = client.start_with_retry(1, USER);
-    facts::equal_digests(&cluster);
-    cluster.terminate(3);
-
-    // With its earlier tables, the node has to rebuild the session from its log.
-    let tables = cluster.data_dir(3).join("tables");
-    std::fs::remove_dir_all(&tables).unwrap();
-    copy_dir(&place(&cluster, 3, "old").join("tables"), &tables);
-    let mut corrupted = 0;
-    for segment in std::fs::read_dir(cluster.data_dir(3).join("log/segments")).unwrap() {
-        let path = segment.unwrap().path();
-        let mut bytes = std::fs::read(&path).unwrap();
-        for at in 0..bytes.len() {
-            if bytes[at..].starts_with(USER.as_bytes()) {
-                // The token's hash precedes the user ID.
-                (bytes[at - 16..].iter_mut().zip(POLYNOMIAL))
-                    .for_each(|(byte, mask)| *byte ^= mask);
-                corrupted += 1;
-            }
-        }
-        std::fs::write(&path, bytes).unwrap();
-    }
-    assert!(corrupted > 0, "the log doesn't contain the login");
-
-    // This entry keeps the corrupted node from winning an election before it has caught up.
-    client.start_with_retry(1, "ann");
-    cluster.start(3);
-    is_refused(&cluster, 3, "differs from that of the leader");
-    cluster.fresh(&[1, 2]);
-    assert!(
-        client
-            .authenticate(1, &session, ReadLevel::Strict)
-            .is_active()
-    );
-}
-
-fn serves_not(
+pub(super) fn serves_not(
     cluster: &TestCluster,
     client: &RecordingClient,
     node: u64,
@@ -245,7 +194,7 @@ fn serves_not(
 
 /// Waits until a node is not ready and says why.
 #[track_caller]
-fn is_refused(cluster: &TestCluster, node: u64, why: &str) {
+pub(super) fn is_refused(cluster: &TestCluster, node: u64, why: &str) {
     wait_until(&format!("node {node} says: {why}"), || {
         let ready = cluster.readyz(node).ok_or("no answer")?;
         if ready.status == 503 && ready.text.contains(why) {
@@ -284,11 +233,11 @@ fn stop(cluster: &TestCluster, nodes: &[u64]) {
     nodes.iter().for_each(|node| cluster.kill(*node));
 }
 
-fn place(cluster: &TestCluster, node: u64, name: &str) -> PathBuf {
+pub(super) fn place(cluster: &TestCluster, node: u64, name: &str) -> PathBuf {
     cluster.data_dir(node).with_extension(name)
 }
 
-fn copy(cluster: &TestCluster, node: u64, name: &str) {
+pub(super) fn copy(cluster: &TestCluster, node: u64, name: &str) {
     copy_dir(cluster.data_dir(node), &place(cluster, node, name));
 }
 
@@ -297,7 +246,7 @@ fn put_back(cluster: &TestCluster, node: u64, name: &str) {
     copy_dir(&place(cluster, node, name), cluster.data_dir(node));
 }
 
-fn copy_dir(from: &Path, to: &Path) {
+pub(super) fn copy_dir(from: &Path, to: &Path) {
     let copied = Command::new("cp")
         .arg("-a")
         .arg(from)

@@ -2,8 +2,10 @@
 
 mod archive;
 mod backup_under_load;
+mod catch_up;
 mod damaged_directory;
 mod disk_copies;
+mod divergence;
 mod failed_entry;
 mod full_disk;
 mod join_by_snapshot;

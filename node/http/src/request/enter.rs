@@ -105,6 +105,9 @@ pub(crate) async fn enter(
 /// Otherwise the client's next request would fail.
 pub fn asks_for_upgrade(request: &HttpRequest) -> bool {
     request.head().upgrade()
+        || request
+            .headers()
+            .contains_key(actix_web::http::header::UPGRADE)
 }
 
 /// Adds the headers that every response has.

@@ -64,23 +64,23 @@ impl Backoff {
 mod tests {
     use super::*;
     use crate::raft::testing::HANG_TIMEOUT;
-    use curfew_platform::clock::wait::sleep;
 
-    #[tokio::test]
-    async fn dead_node_gets_few_attempts_until_it_calls() {
-        let (backoff, mut attempts) = (Backoff::default(), 0);
-        // The attempts are due after 0, 20, 60, 140, 300, and 620 ms.
-        let sixth_attempt_due = Deadline::after(Duration::from_millis(620));
-        let hang = Deadline::after(HANG_TIMEOUT);
-        while attempts < 6 {
-            assert!(!hang.has_passed(), "only {attempts} attempts were allowed");
-            if backoff.attempt(2).is_ok() {
-                attempts += 1;
-                backoff.note_failure(2, "refused".to_owned());
-            }
-            sleep(Duration::from_millis(1)).await;
+    #[test]
+    fn dead_node_gets_few_attempts_until_it_calls() {
+        let backoff = Backoff::default();
+        let due_in =
+            |delay| backoff.lock().get_mut(&2).unwrap().next_attempt = Deadline::after(delay);
+        for pause_ms in [20, 40, 80, 160, 320, 500, 500] {
+            let pause = Duration::from_millis(pause_ms);
+            let earliest = Deadline::after(pause);
+            assert_eq!(backoff.attempt(2), Ok(()));
+            backoff.note_failure(2, "refused".to_owned());
+            assert_eq!(backoff.lock()[&2].pause, pause);
+            assert!(backoff.lock()[&2].next_attempt >= earliest);
+            due_in(Duration::ZERO);
         }
-        assert!(sixth_attempt_due.has_passed(), "the pauses are too short");
+        due_in(HANG_TIMEOUT);
+        assert_eq!(backoff.attempt(2), Err("refused".to_owned()));
         assert_eq!(backoff.attempt(3), Ok(()), "another node");
         backoff.note_reached(2);
         assert_eq!((backoff.attempt(2), backoff.attempt(2)), (Ok(()), Ok(())));

@@ -17,5 +17,6 @@ pub(crate) mod replication;
 pub(crate) mod requests;
 pub(crate) mod server;
 pub(crate) mod spares;
+mod stalls;
 pub(crate) mod tls;
 pub(crate) mod wire;

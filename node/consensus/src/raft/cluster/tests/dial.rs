@@ -2,8 +2,10 @@
 
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::wire::{ConnectionKind, WireError};
-use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode, wait_for};
+use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode};
 use curfew_platform::clock::wait::{Deadline, sleep};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -12,13 +14,14 @@ const CALLS: ConnectionKind = ConnectionKind::Calls(());
 const ROUND_TRIP: Duration = Duration::from_millis(400);
 
 /// Passes one connection on, and delays each response.
-async fn relay(listener: TcpListener, to: String) -> std::io::Result<()> {
+async fn relay(listener: TcpListener, to: String, delays: Arc<AtomicU32>) -> std::io::Result<()> {
     let (mut from_near, mut to_near) = listener.accept().await?.0.into_split();
     let (mut from_far, mut to_far) = TcpStream::connect(to).await?.into_split();
     tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
     let mut bytes = vec![0; 1 << 16];
     while from_far.peek(&mut bytes).await? > 0 {
         sleep(ROUND_TRIP).await;
+        delays.fetch_add(1, Ordering::SeqCst);
         let count = from_far.read(&mut bytes).await?;
         to_near.write_all(&bytes[..count]).await?;
     }
@@ -29,28 +32,28 @@ async fn relay(listener: TcpListener, to: String) -> std::io::Result<()> {
 async fn member_that_has_moved_far_away_is_reached() {
     let nodes = TestNode::together(vec![Plan::new(1), Plan::new(2)]).await;
     let local = &nodes[0].cluster.0.local;
-    wait_for("node 2 counts as near", || {
-        local.round_trips.ms_to(2).is_some_and(|ms| ms < 20)
-    })
-    .await;
-
     let hang = Deadline::after(HANG_TIMEOUT);
     // A slow machine can add enough delay to exceed even the timeout for distant nodes. With the
     // timeout for a LAN, however, no attempt could succeed.
-    let time_of_a_lan = loop {
+    let delays = loop {
+        // The last measurement is from when node 2 was near.
+        local.round_trips.note(2, 100);
+        let delays = Arc::new(AtomicU32::new(0));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let far = listener.local_addr().expect("an address").to_string();
-        tokio::spawn(relay(listener, nodes[1].peer.clone()));
-        let time_of_a_lan = Deadline::after(Duration::from_millis(1_100));
+        tokio::spawn(relay(listener, nodes[1].peer.clone(), delays.clone()));
         match dial_member(local, 2, &far, CALLS).await {
-            Ok(_) => break time_of_a_lan,
+            Ok(_) => break delays.load(Ordering::SeqCst),
             Err(WireError::TimedOut(_) | WireError::BackingOff(_)) if !hang.has_passed() => {
                 sleep(ROUND_TRIP).await;
             }
             Err(error) => panic!("no connection: {error}"),
         }
     };
-    assert!(time_of_a_lan.has_passed(), "the relay has delayed nothing");
+    assert!(
+        delays >= 3,
+        "the handshake would have met the timeout for a LAN"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,4 +5,3 @@ pub(super) mod append_sender;
 mod link;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshot_sender;
-pub(super) mod stalls;
