@@ -14,8 +14,10 @@ pub(crate) fn check_sessions(history: &History, report: &mut Report) {
             && let Response::Verdict(verdict, Some(seen)) = read.response
             && let Request::Start(new) = history.calls[session].request
             && let Some(ttl_ms) = new.ttl_ms
+            && let by_policy = history.probes.default_deadlines_ms.get(number).copied()
+            && let Some(deadline_ms) = by_policy.unwrap_or(Some(seen.started_at + ttl_ms))
         {
-            let is_due = *cluster_ms >= seen.started_at + ttl_ms;
+            let is_due = *cluster_ms >= deadline_ms;
             let calls = [&history.calls[session], read];
             match verdict {
                 Verdict::Active => report.require(!is_due, EXPIRED_LATE, &calls),

@@ -13,6 +13,9 @@ pub struct Probes {
     pub watches: BTreeMap<CallNumber, KeyRead>,
     /// The cluster time at which each session read reached its verdict.
     pub verdict_times_ms: BTreeMap<CallNumber, u64>,
+    /// For each read of a session whose lifetimes come from the policy, the cluster time at which
+    /// the session must expire, if it is known. The TTL in the history is then only a lower bound.
+    pub default_deadlines_ms: BTreeMap<CallNumber, Option<u64>>,
     /// The calls that tried to store a value with a TTL.
     pub ttl_writes: BTreeMap<CallNumber, TtlWrite>,
     /// The reads of the keys that hold such values.

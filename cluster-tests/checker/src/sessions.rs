@@ -215,7 +215,11 @@ fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report)
 fn may_lack_signer(history: &History, verify: &Call) -> bool {
     let is_withdrawal = |call: &Call| matches!(call.request, Request::Revoke(Reach::SigningKey(_)));
     let changes = history.calls.iter().filter(|call| {
-        (is_withdrawal(call) || call.request == Request::Other("RotateSigningKey"))
+        (is_withdrawal(call)
+            || matches!(
+                call.request,
+                Request::Other("RotateSigningKey" | "ReplaceNextKey")
+            ))
             && call.may_be_applied()
             && call.began < verify.ended
             && verify.began.us <= call.ended.us + history.max_staleness_us

@@ -441,6 +441,23 @@ fn session_expires_exactly_in_cluster_time() {
 }
 
 #[test]
+fn default_lifetimes_determine_the_deadline() {
+    let login = start(NewSession {
+        ttl_ms: Some(500),
+        ..NewSession::default()
+    });
+    let read_at = |cluster_ms, verdict| {
+        let mut history = history(&[(0, login, done(10)), read(1, 0, true, verdict)]);
+        history.probes.verdict_times_ms.insert(1, cluster_ms);
+        history.probes.default_deadlines_ms.insert(1, Some(900));
+        broken_rules(&history)
+    };
+    assert!(read_at(899, Active).is_empty() && read_at(900, Expired).is_empty());
+    assert_eq!(read_at(900, Active), [rules::EXPIRED_LATE]);
+    assert_eq!(read_at(899, Expired), [rules::EXPIRED_EARLY]);
+}
+
+#[test]
 fn value_expires_within_the_bounds_of_its_stamp() {
     let (set, convert) = (Request::Other("WritePlain"), Request::Other("MoveKeys"));
     let read_at = |cluster_ms, value, second: Step| {

@@ -16,7 +16,7 @@ mod socket;
 pub use curfew_store::{
     LogEntry, LogPos, MEMBERSHIP_BYTES_MAX, Payload, SnapshotMeta, Stats, StoreError, Vote,
 };
-pub use disk::log::Log;
+pub use disk::log::{Log, LogBounds, LogEvent};
 pub use disk::snapshots::{SnapshotFile, Snapshots};
 pub use disk::tables::Tables;
 pub use disk::{Disk, Health, HistoryFile, Opened};

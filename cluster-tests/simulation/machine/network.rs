@@ -50,6 +50,8 @@ pub struct Network {
     /// One in so many packets is lost, and sent again; 0: none.
     pub loses_one_in: u64,
     links: BTreeMap<(Host, Host), Link>,
+    /// How many bytes each limited link can still deliver in this millisecond.
+    budgets: BTreeMap<(Host, Host), usize>,
     powered_off: BTreeSet<Host>,
     pub(crate) listeners: BTreeMap<SocketAddr, Backlog>,
     /// The two ends of a connection have the numbers `n` and `n ^ 1`.
@@ -66,6 +68,8 @@ struct Link {
     delay_ms: u64,
     /// The number of faults that currently cut it.
     cuts: u32,
+    /// The bandwidth that all connections on this link share, or `None` if it is unlimited.
+    bytes_per_ms: Option<usize>,
 }
 
 /// The connections that a listener has not accepted yet.
@@ -97,8 +101,14 @@ impl Network {
     /// Lets a millisecond pass, and delivers what has arrived.
     pub fn tick(&mut self) {
         self.now_ms += 1;
-        for number in std::mem::take(&mut self.awaiting) {
-            self.deliver(number);
+        for (hosts, budget) in &mut self.budgets {
+            *budget = self.links[hosts].bytes_per_ms.unwrap_or(usize::MAX);
+        }
+        // A random order gives each connection an equal share of a limited link.
+        let mut awaiting = Vec::from_iter(std::mem::take(&mut self.awaiting));
+        while !awaiting.is_empty() {
+            let next = chance::below(awaiting.len() as u64) as usize;
+            self.deliver(awaiting.swap_remove(next));
         }
     }
 
@@ -113,6 +123,16 @@ impl Network {
         for way in [(one, other), (other, one)] {
             self.links.entry(way).or_default().delay_ms = one_way_ms;
         }
+    }
+
+    /// Limits the bandwidth in one direction. `None` removes the limit. Send buffers are unbounded,
+    /// so a sender can't tell that the link is slow.
+    pub fn set_bandwidth(&mut self, from: Host, to: Host, bytes_per_ms: Option<usize>) {
+        self.links.entry((from, to)).or_default().bytes_per_ms = bytes_per_ms;
+        match bytes_per_ms {
+            Some(budget) => self.budgets.insert((from, to), budget),
+            None => self.budgets.remove(&(from, to)),
+        };
     }
 
     /// Lets no packet pass in this direction.
@@ -249,12 +269,23 @@ impl Network {
         };
         let (now_ms, link) = (self.now_ms, self.link(peer, host));
         let is_open = link.cuts == 0 && !self.powered_off.contains(&host);
-        let end = self.end(number);
+        let mut unlimited = usize::MAX;
+        let budget = self
+            .budgets
+            .get_mut(&(peer, host))
+            .unwrap_or(&mut unlimited);
+        let end = self.ends.get_mut(&number).expect("it was found above");
         let before = end.received.len();
         while is_open
             && end.stalled_until_ms <= now_ms
-            && let Some((_, packet)) = end.under_way.pop_front_if(|(at_ms, _)| *at_ms <= now_ms)
+            && *budget > 0
+            && let Some((at_ms, mut packet)) =
+                end.under_way.pop_front_if(|(at_ms, _)| *at_ms <= now_ms)
         {
+            if packet.len() > *budget {
+                end.under_way.push_front((at_ms, packet.split_off(*budget)));
+            }
+            *budget -= packet.len();
             end.received.push_back(packet);
         }
         let is_reset = end.reset_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some();

@@ -2,12 +2,34 @@
 
 use crate::chance;
 use curfew_platform::clock::wait::sleep;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
 pub use crate::raft_runtime::RaftRuntime;
 pub use crate::socket::{TcpListener, TcpListener as BoundListener, TcpStream, lookup_host};
+
+thread_local! {
+    /// Maps each production page size to this run's size. `None` keeps the production sizes.
+    static PAGE_SIZES: RefCell<Option<BTreeMap<usize, usize>>> = RefCell::default();
+}
+
+/// Makes [`page_size`] return random sizes, so that a short run crosses page boundaries.
+pub fn randomize_page_sizes() {
+    PAGE_SIZES.set(Some(BTreeMap::new()));
+}
+
+/// Returns the size of a page or batch, which stays the same throughout a run.
+#[must_use]
+pub fn page_size(max: usize) -> usize {
+    let generate = || chance::magnitude(1..=max as u64) as usize;
+    PAGE_SIZES.with_borrow_mut(|sizes| match sizes {
+        Some(sizes) => *sizes.entry(max).or_insert_with(generate),
+        None => max,
+    })
+}
 
 /// Does the work in a task, after a time that a thread might need for it.
 pub fn spawn_blocking<T: Send + 'static>(

@@ -1,24 +1,37 @@
 //! Runs seeds on all cores until one fails, and prints how to reproduce the failure.
+//!
+//! Each seed runs in a new process, because dependencies keep global state. For example, tokio's
+//! task IDs come from a global counter, and determine the order in which a crash drops tasks.
 
 use crate::world::{self, Summary};
 use curfew_platform::clock::Clock;
-use history_checker::Violation;
-use std::fmt::Display;
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::ExitCode;
+use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
+use std::{env, io, thread};
 
-/// The stack of a simulation: openraft's futures are large without optimisation.
+/// The stack size of a simulation. openraft's futures are large without optimization.
 const STACK_BYTES: usize = 16 << 20;
+/// A search of up to this many seeds prints the trace of each one.
+const TRACED_SEEDS_MAX: u64 = 64;
 
-/// Takes the first seed, the seed after the last one, and the most seconds to run.
+/// Takes the first seed, the seed after the last one, and a time limit in seconds. The child
+/// processes of a search receive only their seed.
 #[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
-    let numbers: Result<Vec<u64>, _> = arguments.iter().map(|it| it.parse()).collect();
-    let (seeds, seconds) = match numbers.as_deref() {
-        Ok(&[first, end, seconds]) if first < end && seconds > 0 => (first..end, seconds),
+    let numbers: Result<Vec<u64>, _> = arguments.iter().map(|argument| argument.parse()).collect();
+    if let Ok(filter) = env::var("CURFEW_SIMULATION_LOG") {
+        let Ok(filter) = filter.parse() else {
+            eprintln!("CURFEW_SIMULATION_LOG must be like info,openraft=debug");
+            return ExitCode::from(2);
+        };
+        world::print_logs(filter);
+    }
+    let has_passed = match numbers.as_deref() {
+        Ok(&[seed]) => run_in_this_process(seed),
+        Ok(&[first, end, seconds]) if first < end && seconds > 0 => search(first..end, seconds),
         _ => {
             eprintln!(
                 "usage: simulate FIRST END SECONDS; it runs the seeds below END, and begins none after SECONDS"
@@ -26,44 +39,17 @@ pub fn run(arguments: &[String]) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Ok(filter) = std::env::var("CURFEW_SIMULATION_LOG") {
-        let Ok(filter) = filter.parse() else {
-            eprintln!("CURFEW_SIMULATION_LOG must be like info,openraft=debug");
-            return ExitCode::from(2);
-        };
-        world::print_logs(filter);
-    }
-    end_at_a_panic();
-    if search(seeds, seconds) {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
-}
-
-fn print_failure(seed: impl Display, why: impl Display) {
-    println!("seed {seed} FAILED: {why}\nrepeat it with: scripts/simulate {seed}");
-}
-
-/// Unwinding through several runtimes can panic again, which would abort the process without the seed.
-fn end_at_a_panic() {
-    let print_panic = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        print_panic(panic);
-        if let Some(seed) = thread::current()
-            .name()
-            .and_then(|it| it.strip_prefix("seed "))
-        {
-            print_failure(seed, "an assertion has failed; its message is above");
-        }
-        std::process::exit(1);
-    }));
+    ExitCode::from(u8::from(!has_passed))
 }
 
 /// Returns whether all seeds have passed.
 fn search(seeds: Range<u64>, seconds: u64) -> bool {
-    let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
-    let (clock, total) = (Clock::system(), Mutex::new(Summary::default()));
+    let focus = env::var("CURFEW_SIMULATION_FOCUS").unwrap_or_default();
+    let next = AtomicU64::new(seeds.start);
+    let has_failed = AtomicBool::new(false);
+    let children = Children::default();
+    let total = Mutex::new(Summary::default());
+    let clock = Clock::system();
     let began = clock.boot();
     let work = || {
         while !has_failed.load(Ordering::Relaxed)
@@ -71,11 +57,22 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
             && let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < seeds.end
         {
-            match simulate(seed) {
-                Ok(summary) => total.lock().expect("no panic").add(&summary),
-                Err(why) => {
-                    has_failed.store(true, Ordering::Relaxed);
-                    print_failure(seed, &why);
+            if !world::has_features(seed, &focus) {
+                continue;
+            }
+            match children.run(seed) {
+                Ok(summary) => {
+                    if seeds.end - seeds.start <= TRACED_SEEDS_MAX {
+                        println!("seed {seed} has trace {:016x}", summary.trace);
+                    }
+                    total.lock().expect("no panic").add(&summary);
+                }
+                Err(_) if has_failed.swap(true, Ordering::Relaxed) => {}
+                Err(reason) => {
+                    children.kill_all();
+                    println!(
+                        "seed {seed} FAILED: {reason}\nrepeat it with: scripts/simulate {seed}"
+                    );
                 }
             }
         }
@@ -89,12 +86,56 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
     !has_failed.into_inner()
 }
 
-/// Each seed runs on a new thread, and therefore gets a new network and RNG.
-fn simulate(seed: u64) -> Result<Summary, Violation> {
-    let thread = thread::Builder::new().name(format!("seed {seed}"));
-    let running = thread
-        .stack_size(STACK_BYTES)
-        .spawn(move || world::run(seed));
-    let result = running.expect("there is room for a thread").join();
-    result.expect("a panic ends the process")
+/// The running child processes, by seed.
+#[derive(Default)]
+struct Children(Mutex<BTreeMap<u64, Child>>);
+
+impl Children {
+    fn run(&self, seed: u64) -> Result<Summary, String> {
+        let mut command = Command::new(env::current_exe().expect("the binary has a path"));
+        command.arg(seed.to_string()).stdout(Stdio::piped());
+        let mut child = command.spawn().expect("the binary can run again");
+        let stdout = child.stdout.take().expect("it is piped");
+        self.0.lock().expect("no panic").insert(seed, child);
+        let output = io::read_to_string(stdout).unwrap_or_default();
+        let child = self.0.lock().expect("no panic").remove(&seed);
+        let status = child
+            .expect("it was inserted")
+            .wait()
+            .expect("it is a child");
+        match status.code() {
+            Some(0) => Ok(serde_json::from_str(&output).expect("the child prints a summary")),
+            Some(1) => Err(output),
+            _ => Err(format!("the simulator crashed ({status})")),
+        }
+    }
+
+    fn kill_all(&self) {
+        for child in self.0.lock().expect("no panic").values_mut() {
+            let _ = child.kill();
+        }
+    }
+}
+
+/// Prints the summary as JSON, or the violation as text. Returns whether the seed passed.
+fn run_in_this_process(seed: u64) -> bool {
+    // Unwinding through several runtimes can panic again, so exit at the first panic.
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+        println!(
+            "an assertion failed: {}",
+            panic.payload_as_str().unwrap_or_default()
+        );
+        std::process::exit(1);
+    }));
+    let builder = thread::Builder::new().stack_size(STACK_BYTES);
+    let running = builder.spawn(move || world::run(seed));
+    let joined = running.expect("there is room for a thread").join();
+    let result = joined.expect("a panic exits the process");
+    match &result {
+        Ok(summary) => print!("{}", serde_json::json!(summary)),
+        Err(violation) => print!("{violation}"),
+    }
+    result.is_ok()
 }

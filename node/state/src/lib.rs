@@ -200,6 +200,12 @@ impl View {
             .read()
             .expect("no thread panicked while it applied an entry")
     }
+
+    /// Lets the simulator corrupt the state of a running node.
+    #[cfg(curfew_simulation)]
+    pub fn replace(&self, state: State) {
+        *StateWriter(self.clone()).write() = state;
+    }
 }
 
 /// The only way to change a shared state. Each state has one writer: the state machine of Raft.

@@ -2,7 +2,8 @@
 
 use super::{Disk, index};
 use crate::chance;
-use curfew_store::{LogEntry, LogPos, StoreError, Vote};
+use bytes::Bytes;
+use curfew_store::{LogEntry, LogPos, Payload, StoreError, Vote};
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,6 +17,16 @@ enum LogChange {
     Vote(Vote),
     TruncateAfter(Option<LogPos>),
     Purge(LogPos),
+}
+
+/// A change to a log that matters for Raft's durability rules.
+pub enum LogEvent {
+    /// The node appended this encoded membership.
+    MembershipAppended(LogPos, Bytes),
+    /// The node began to write this vote.
+    VoteWritten(Vote),
+    /// The vote became durable.
+    VoteSynced(Vote),
 }
 
 #[derive(Default, Clone)]
@@ -66,9 +77,22 @@ pub(super) struct LogFile {
     durable: LogContent,
     unsynced: VecDeque<(LogChange, OnSynced)>,
     promised: Option<LogPos>,
+    pub(super) events: Vec<LogEvent>,
 }
 
 impl LogFile {
+    pub(super) fn has_synced(&self, position: LogPos) -> bool {
+        let mut entries = self.durable.range(&(position.index..u64::MAX));
+        entries.next().is_some_and(|entry| entry.at == position)
+    }
+
+    pub(super) fn bounds(&self) -> LogBounds {
+        LogBounds {
+            last_purged: self.visible.purged,
+            last: self.visible.last(),
+        }
+    }
+
     pub(super) fn last_purged(&self) -> Option<LogPos> {
         self.durable.purged
     }
@@ -102,6 +126,9 @@ impl LogFile {
             let needs_tables = matches!(change, LogChange::Purge(upto)
                 if (index(tables).map_or(0, |it| it + 1)..=index(self.durable.last()).unwrap_or(0))
                     .contains(&upto.index));
+            if let LogChange::Vote(vote) = change {
+                self.events.push(LogEvent::VoteSynced(vote));
+            }
             if !needs_tables {
                 self.durable.change(change);
             }
@@ -123,7 +150,9 @@ impl LogFile {
 
 /// Where the log begins and ends.
 pub struct LogBounds {
+    /// The last entry that was purged.
     pub last_purged: Option<LogPos>,
+    /// The last entry, which may have been purged.
     pub last: Option<LogPos>,
 }
 
@@ -169,6 +198,18 @@ impl Log {
 
     fn change(&self, change: LogChange, on_synced: OnSynced) {
         let log = &mut self.disk.content().log;
+        match &change {
+            LogChange::Vote(vote) => log.events.push(LogEvent::VoteWritten(*vote)),
+            LogChange::Append(entries) => {
+                for entry in entries {
+                    if let Payload::Membership(bytes) = &entry.payload {
+                        log.events
+                            .push(LogEvent::MembershipAppended(entry.at, bytes.clone()));
+                    }
+                }
+            }
+            LogChange::TruncateAfter(_) | LogChange::Purge(_) => {}
+        }
         log.visible.change(change.clone());
         log.unsynced.push_back((change, on_synced));
         self.changed.notify_one();
@@ -223,11 +264,7 @@ impl Log {
     }
 
     pub fn state(&self) -> LogBounds {
-        let log = &self.disk.content().log.visible;
-        LogBounds {
-            last_purged: log.purged,
-            last: log.last(),
-        }
+        self.disk.content().log.bounds()
     }
 
     pub fn synced(&self) -> watch::Receiver<Option<LogPos>> {
@@ -251,9 +288,19 @@ impl Log {
         )
     }
 
-    pub fn read_blocking(&self, range: &Range<u64>, _: usize) -> Result<Vec<LogEntry>, StoreError> {
+    pub fn read_blocking(
+        &self,
+        range: &Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Vec<LogEntry>, StoreError> {
         let content = self.disk.content();
-        Ok(content.log.visible.range(range).cloned().collect())
+        let mut bytes = 0;
+        let entries = content.log.visible.range(range).take_while(|entry| {
+            let has_room = bytes < bytes_max;
+            bytes += entry.payload.len();
+            has_room
+        });
+        Ok(entries.cloned().collect())
     }
 
     /// No simulated log comes near a limit of bytes.

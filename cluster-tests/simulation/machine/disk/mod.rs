@@ -10,10 +10,11 @@ use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_store::{LogPos, Stats, StoreError};
-use log::{Log, LogFile};
+use log::{Log, LogBounds, LogEvent, LogFile};
 use snapshots::{SnapshotFile, Snapshots};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tables::{Tables, TablesFile};
@@ -34,6 +35,7 @@ struct DiskContent {
     log: LogFile,
     tables: TablesFile,
     snapshot: Option<SnapshotFile>,
+    snapshot_reads: Arc<AtomicU64>,
     free_bytes: u64,
     sync_ms: u64,
 }
@@ -49,6 +51,7 @@ impl Disk {
             log: LogFile::default(),
             tables: TablesFile::default(),
             snapshot: None,
+            snapshot_reads: Arc::default(),
             free_bytes: u64::MAX,
             sync_ms: 1,
         })))
@@ -64,6 +67,49 @@ impl Disk {
         self.content().sync_ms = ms;
     }
 
+    /// Damages the snapshot file, unless the tables still depend on it. Returns whether it did.
+    pub fn damage_snapshot(&self) -> bool {
+        let content = self.content();
+        let is_installed = |file: &&SnapshotFile| file.meta().last <= content.tables.applied();
+        let file = content.snapshot.as_ref().filter(is_installed);
+        file.map(SnapshotFile::damage).is_some()
+    }
+
+    /// Passes each row's value to `corrupt` until it returns true. No checksum reveals the change.
+    pub fn corrupt_row(&self, corrupt: impl Fn(&mut [u8]) -> bool) -> bool {
+        self.content()
+            .tables
+            .rows
+            .values_mut()
+            .any(|value| corrupt(value))
+    }
+
+    /// Returns the number of snapshot chunks that were read since the last call.
+    #[must_use]
+    pub fn take_snapshot_reads(&self) -> u64 {
+        self.content().snapshot_reads.swap(0, Ordering::Relaxed)
+    }
+
+    /// Returns the log's events since the last call.
+    #[must_use]
+    pub fn take_log_events(&self) -> Vec<LogEvent> {
+        std::mem::take(&mut self.content().log.events)
+    }
+
+    /// Where the log begins and ends, including changes that are not synced.
+    #[must_use]
+    pub fn log_bounds(&self) -> LogBounds {
+        self.content().log.bounds()
+    }
+
+    /// Whether a committed entry, or a state that includes it, would survive a power failure.
+    #[must_use]
+    pub fn is_durable(&self, position: LogPos) -> bool {
+        let content = self.content();
+        let compacted = content.tables.applied().max(content.log.last_purged());
+        content.log.has_synced(position) || Some(position.index) <= index(compacted)
+    }
+
     /// Opens the disk for a new process, on its runtime. The last process has crashed.
     #[must_use]
     pub fn open(&self) -> Opened {
@@ -71,6 +117,9 @@ impl Disk {
         let content = &mut *guard;
         content.log.crash();
         content.tables.crash();
+        content
+            .snapshot
+            .take_if(|file| file.verify_checksum().is_err());
         if index(content.tables.applied()) < index(content.log.last_purged()) {
             let snapshot = content.snapshot.as_ref();
             let snapshot = snapshot.expect("the tables end before the log begins");

@@ -6,6 +6,12 @@ use curfew_model::codec;
 use curfew_model::domain::Blob;
 use curfew_store::{SnapshotMeta, StoreError};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The last byte of an intact file. It replaces the real file's checksum.
+const TRAILER: u8 = 0xaa;
+/// The free space that an installation needs in addition to the file.
+const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 type Content = (SnapshotMeta, Vec<(Blob, Blob)>);
@@ -15,6 +21,8 @@ type Content = (SnapshotMeta, Vec<(Blob, Blob)>);
 pub struct SnapshotFile {
     content: Arc<Content>,
     bytes: Arc<[u8]>,
+    is_damaged: Arc<AtomicBool>,
+    reads: Arc<AtomicU64>,
 }
 
 #[expect(missing_docs, reason = "`curfew-store` describes them")]
@@ -36,7 +44,23 @@ impl SnapshotFile {
     pub fn read_chunk(&self, offset: u64, max: usize) -> Result<Vec<u8>, StoreError> {
         let rest = &self.bytes[offset as usize..];
         let max = max.min(1 + self.bytes.len() / chance::within(1..=3) as usize);
-        Ok(rest[..rest.len().min(max)].to_vec())
+        let mut chunk = rest[..rest.len().min(max)].to_vec();
+        if chunk.len() == rest.len() && self.is_damaged.load(Ordering::Relaxed) {
+            chunk[rest.len() - 1] = !TRAILER;
+        }
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Ok(chunk)
+    }
+
+    pub fn verify_checksum(&self) -> Result<(), StoreError> {
+        match self.is_damaged.load(Ordering::Relaxed) {
+            true => Err(checksum_error()),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn damage(&self) {
+        self.is_damaged.store(true, Ordering::Relaxed);
     }
 
     pub fn rows(&self) -> impl Iterator<Item = Result<KeyAndValue, StoreError>> {
@@ -74,12 +98,20 @@ impl Snapshots {
         })
     }
 
+    pub fn missing_space(&self, total_bytes: u64, received_bytes: u64) -> u64 {
+        let needed = total_bytes.saturating_sub(received_bytes) + INSTALL_MARGIN_BYTES;
+        needed.saturating_sub(self.0.content().free_bytes)
+    }
+
     pub fn remove_before(&self, _: u64) {}
 
-    fn keep(&self, bytes: Vec<u8>, content: Content) -> SnapshotFile {
+    fn keep(&self, mut bytes: Vec<u8>, content: Content) -> SnapshotFile {
+        bytes.push(TRAILER);
         let file = SnapshotFile {
             content: Arc::new(content),
             bytes: bytes.into(),
+            is_damaged: Arc::default(),
+            reads: self.0.content().snapshot_reads.clone(),
         };
         let last = |file: &SnapshotFile| index(file.meta().last);
         let newest = &mut self.0.content().snapshot;
@@ -103,8 +135,18 @@ impl Receiving {
         Ok(())
     }
 
-    pub fn finish(self) -> Result<SnapshotFile, StoreError> {
+    pub fn finish(mut self) -> Result<SnapshotFile, StoreError> {
+        if self.bytes.pop() != Some(TRAILER) {
+            return Err(checksum_error());
+        }
         let content = codec::decode(&self.bytes).expect("the bytes are a snapshot");
         Ok(self.snapshots.keep(self.bytes, content))
+    }
+}
+
+fn checksum_error() -> StoreError {
+    StoreError::Damaged {
+        path: "snapshot".into(),
+        what: "the checksum does not match".to_owned(),
     }
 }

@@ -23,7 +23,7 @@ pub struct TablesMeta {
 #[derive(Default)]
 pub(super) struct TablesFile {
     meta: TablesMeta,
-    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) rows: BTreeMap<Vec<u8>, Vec<u8>>,
     queued: VecDeque<(LogPos, Membership, Vec<Row>)>,
 }
 

@@ -10,14 +10,14 @@ use futures::{SinkExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use simulated_machine::network::{self, Host};
-use simulated_machine::process::{TcpListener, TcpStream};
+use simulated_machine::process::{TcpListener, TcpStream, page_size};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 pub(super) const PORT: u16 = 7400;
 pub(super) const ROOT_KEY: SecretHash = SecretHash([1; 32]);
-/// How many revocations a page of the list has.
+/// The maximum number of revocations in a page of the list.
 const PAGE_LIMIT: usize = 200;
 
 pub(super) type Connection = Framed<TcpStream, LengthDelimitedCodec>;
@@ -70,7 +70,16 @@ async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection)
         ApiRequest::Keys if !cluster.freshness().fresh => return None,
         ApiRequest::Keys => keys.lock().ok()?.as_ref()?.jwks_of_all().to_owned(),
         ApiRequest::List { nonce, after } => {
-            let page = hub.list(after, PAGE_LIMIT, true, None)?;
+            let page = hub.list(after, page_size(PAGE_LIMIT), true, None)?;
+            let count_after =
+                |after| Some(hub.list(after, usize::MAX, true, None)?.revocations.len());
+            if page.next_after.is_some() {
+                assert_eq!(
+                    page.revocations.len() + count_after(page.next_after)?,
+                    count_after(after)?,
+                    "the list skips or repeats revocations between two pages (G3)"
+                );
+            }
             let members = json!({
                 "nonce": nonce,
                 "revocations": page.revocations,

@@ -11,7 +11,7 @@ use crate::history::{CallNumber, NewSession, Reach, Request, Response, StoredKey
 use curfew_model::command::{Command, DeleteExpired};
 use curfew_platform::clock::wait::sleep;
 use simulated_machine::chance::{below, one_in, pick, within};
-use simulated_machine::network::now_ms;
+use simulated_machine::network::{Host, now_ms};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +79,8 @@ fn any_write(plan: &Plan, notes: &mut Notes) -> Option<Request> {
             _ => return None,
         },
         65..71 => Request::Change(session),
+        // The checker's rules for stored sessions assume that they don't expire.
+        71..91 if plan.policies.has_short_lifetimes => return None,
         71..85 => Request::Save(key),
         85..88 => Request::Remove(key),
         88..91 => Request::Move(key, any_key(plan)),
@@ -125,6 +127,7 @@ fn any_key(plan: &Plan) -> StoredKey {
 
 /// Lets each node try to write until it has done that once.
 pub(super) fn write_everywhere(hosts: &Hosts) {
+    notes::with(|notes| notes.have_written.clear());
     for host in &hosts.nodes {
         let node = host.started();
         host.machine.spawn(async { write_once(node.await).await });
@@ -141,12 +144,16 @@ async fn write_once(node: Arc<Node>) {
     notes::with(|notes| notes.have_written.insert(node.id));
 }
 
-/// Whether all members have done the write of [`write_everywhere`].
+/// Whether all members have completed the write of [`write_everywhere`], except for those that are
+/// out of service because of a wrong row.
 pub(super) fn have_written_everywhere(hosts: &Hosts) -> bool {
-    let has_written =
-        |id| notes::with(|notes| notes.have_written.iter().any(|it| id == u64::from(*it)));
-    let leader = hosts.leader().filter(|it| has_written(u64::from(it.id)));
-    leader.is_some_and(|it| it.cluster.member_addresses().into_keys().all(has_written))
+    let has_written = |id| notes::with(|notes| notes.have_written.contains(&id));
+    let is_done = |id| has_written(id) || hosts.nodes[usize::from(id) - 1].is_out_of_service();
+    let leader = hosts.leader().filter(|leader| has_written(leader.id));
+    leader.is_some_and(|leader| {
+        let mut members = leader.cluster.member_addresses().into_keys();
+        members.all(|id| is_done(id as Host))
+    })
 }
 
 /// Asks a member about each session and each stored key, so that a write shows that has come late or is lost.

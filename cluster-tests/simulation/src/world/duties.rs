@@ -2,14 +2,14 @@
 //! run late and in small batches so that they overlap with the callers' requests.
 
 use super::node::Node;
-use super::plain;
 use super::writes::{BY, SHOP, WEB, next_key, propose_other, provider};
+use super::{plain, policy};
 use curfew_model::command::{
     AddApplication, ChangeWebhook, Command, CreateApiKey, DeleteExpired, Expire, FinalizeEndings,
     NewWebhook, NoteDelivery, Reread, RereadSession, RetireSigningKeys, RotateSigningKey,
-    SetFields, SetKeyRules, SetPolicy, Touch, WebhookChange,
+    SetFields, SetKeyRules, Touch, WebhookChange,
 };
-use curfew_model::domain::{Owner, Policy, SecretHash, Timestamp};
+use curfew_model::domain::{Owner, SecretHash, Timestamp};
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_state::State;
@@ -128,16 +128,9 @@ fn any_command(node: &Node, state: &State) -> Command {
         4 => Command::RotateSigningKey(RotateSigningKey {
             generation: state.keyring().generation,
             force: false,
-            next: next_key(node),
+            next: next_key(node, state.policy().jwt_alg),
         }),
-        5 => Command::SetPolicy(SetPolicy {
-            expected_version: state.policy_in_force().version,
-            policy: Policy {
-                max_staleness_ms: within(node.plan.max_staleness_ms.clone()),
-                ..node.plan.policy.clone()
-            },
-            next: None,
-        }),
+        5 => policy::command(node, state, node.plan.policies.any_policy()),
         8.. => plain::any_command(node, state),
         _ => {
             let seen = |_| (within(0..=state.last_applied()), node.cluster.now());

@@ -1,6 +1,8 @@
 //! All machines of a simulation. They take turns, in a new order each millisecond.
 
+use super::faults::wrong_row;
 use super::invariants::check_lease;
+use super::invariants::durability::Durability;
 use super::machine::Machine;
 use super::node::{Node, NodeHost};
 use super::notes;
@@ -19,6 +21,7 @@ const VERIFIERS: RangeInclusive<Host> = 11..=12;
 pub(super) struct Hosts {
     pub(super) nodes: Vec<NodeHost>,
     pub(super) verifiers: Vec<VerifierHost>,
+    pub(super) durability: Durability,
 }
 
 impl Hosts {
@@ -35,6 +38,7 @@ impl Hosts {
                 .map(|id| NodeHost::start(id, plan))
                 .collect(),
             verifiers: VERIFIERS.map(VerifierHost::start).collect(),
+            durability: Durability::default(),
         }
     }
 
@@ -61,7 +65,9 @@ impl Hosts {
 
     /// The node that leads in the highest term.
     pub(super) fn leader(&self) -> Option<Arc<Node>> {
-        let leaders = self.serving().filter(|node| node.cluster.is_leader());
+        let leaders = self
+            .serving()
+            .filter(|node| node.cluster.is_leader() && !node.is_disabled());
         leaders.max_by_key(|node| node.cluster.term())
     }
 
@@ -75,6 +81,10 @@ impl Hosts {
         }
         let running = self.nodes.iter().filter(|it| it.machine.is_running());
         (running.filter_map(NodeHost::serving)).for_each(|node| check_lease(&node));
+        for node in &mut self.nodes {
+            wrong_row::check(node, &self.durability);
+        }
+        self.durability.check(&self.nodes)?;
         notes::with(|notes| notes.violation.take()).map_or(Ok(()), Err)
     }
 

@@ -13,6 +13,7 @@ mod notes;
 mod own_build;
 mod plain;
 mod plan;
+mod policy;
 mod reads;
 mod refreshes;
 mod summary;
@@ -22,7 +23,7 @@ mod writes;
 pub(crate) use summary::Summary;
 
 use crate::history::{Call, Response};
-use faults::Faults;
+use faults::{Faults, wrong_row};
 use history_checker::Violation;
 use hosts::Hosts;
 use plan::Plan;
@@ -39,12 +40,15 @@ const RECOVERY_MAX_MS: u64 = 30_000;
 /// How long a write may take in a fault-free cluster, in addition to its round trips.
 const CALM_WORK_MAX_MS: u64 = 60;
 
-/// Runs the simulation of a seed on this thread, which must have run no other.
+/// Runs the simulation of a seed. A process must call this only once.
 pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
     own_build::seed(seed);
     let plan = Plan::draw();
     tracing::info!(?plan);
     notes::begin(&plan);
+    if plan.has_small_pages {
+        simulated_machine::process::randomize_page_sizes();
+    }
     let mut hosts = Hosts::start(&plan);
     let lived = live(&plan, &mut hosts);
     drop(hosts);
@@ -57,6 +61,13 @@ pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
     Ok(Summary::new(&history, reached))
 }
 
+/// Whether a seed's plan includes every feature in a space-separated list.
+pub(crate) fn has_features(seed: u64, names: &str) -> bool {
+    own_build::seed(seed);
+    let plan = Plan::draw();
+    names.split_whitespace().all(|name| plan.has_feature(name))
+}
+
 /// Prints the log lines of all hosts, each with true time and its host.
 pub(crate) fn print_logs(filter: Targets) {
     let time: fn(&mut Writer<'_>) -> std::fmt::Result = |out| {
@@ -64,7 +75,7 @@ pub(crate) fn print_logs(filter: Targets) {
         write!(out, "{:>6} ms, host {host:>2}", now_ms())
     };
     let lines = tracing_subscriber::fmt::layer().with_timer(time);
-    let lines = lines.with_ansi(false);
+    let lines = lines.with_ansi(false).with_writer(std::io::stderr);
     tracing_subscriber::registry()
         .with(lines)
         .with(filter)
@@ -84,6 +95,12 @@ fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
         hosts.tick()?;
     }
     faults.end(hosts);
+    if let Some(scenario) = plan.scenario {
+        scenario.run(plan, hosts)?;
+    }
+    if wrong_row::resolve(hosts)?.is_break() {
+        return Ok(());
+    }
     callers::write_everywhere(hosts);
     hosts.run_until(
         "each member does a write after the last fault",
@@ -93,7 +110,7 @@ fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     callers::read_everything(plan, hosts);
     hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)?;
     hosts.assert_consistent();
-    if plan.faults.is_empty() {
+    if plan.faults.is_empty() && plan.scenario.is_none() {
         check_calm(plan, began_ms)?;
     }
     Ok(())

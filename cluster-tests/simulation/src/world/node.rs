@@ -1,5 +1,6 @@
 //! A node: the real consensus, state and feed on a simulated machine, wired as `curfew-server` wires them.
 
+use super::faults::wrong_row;
 use super::hosts::NODES;
 use super::machine::Machine;
 use super::own_build::for_consensus;
@@ -16,7 +17,7 @@ use curfew_crypto::tokens::{self, SigningKeys};
 use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{DisabledTasks, Event, Init};
 use curfew_model::domain::LogIndex;
-use curfew_platform::clock::{Clock, ClusterClock, wait};
+use curfew_platform::clock::{Clock, ClusterClock};
 use curfew_platform::random;
 use curfew_state::View;
 use history_checker::Violation;
@@ -25,14 +26,11 @@ use simulated_machine::network::{self, Host};
 use simulated_machine::process::TcpListener;
 use simulated_machine::{Disk, Log};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::SetOnce;
 
 pub(super) const ISSUER: &str = "https://curfew.test";
 const PEER_PORT: u16 = 7402;
 const FEED_HEARTBEAT_MS: u64 = 250;
-/// How often a node looks whether its data contradicts the cluster.
-const CONTRADICTION_CHECK: Duration = Duration::from_millis(100);
 
 pub(super) fn peer_address(id: Host) -> String {
     network::address(id, PEER_PORT).to_string()
@@ -42,6 +40,8 @@ pub(super) fn peer_address(id: Host) -> String {
 pub(super) struct NodeHost {
     pub(super) machine: Machine,
     pub(super) disk: Disk,
+    /// How long the process has been running with a disputed or outvoted state.
+    pub(super) disputed_ms: u64,
     key: NodeKey,
     plan: Plan,
     node: Arc<SetOnce<Arc<Node>>>,
@@ -56,6 +56,8 @@ pub(super) struct Node {
     pub(super) hub: Hub,
     pub(super) ring: Arc<SecretRing>,
     pub(super) plan: Plan,
+    /// Whether the state contained the wrong row when this process loaded it.
+    pub(super) has_loaded_wrong_row: bool,
     events: Arc<EventListener>,
 }
 
@@ -64,6 +66,7 @@ impl NodeHost {
         let mut host = Self {
             machine: Machine::new(id),
             disk: Disk::empty(),
+            disputed_ms: 0,
             key: NodeKey::generate(),
             plan: plan.clone(),
             node: Arc::default(),
@@ -87,12 +90,13 @@ impl NodeHost {
             ));
             tokio::spawn(duties::run(node.clone()));
             assert!(slot.set(node.clone()).is_ok(), "a process starts once");
-            node.watch_for_its_end().await;
+            node.watch_for_exit().await;
         });
     }
 
     pub(super) fn kill(&mut self) {
         self.machine.kill();
+        self.disputed_ms = 0;
         self.node = Arc::default();
     }
 
@@ -110,6 +114,11 @@ impl NodeHost {
 
     pub(super) fn serving(&self) -> Option<Arc<Node>> {
         self.node.get().cloned()
+    }
+
+    /// Whether the node is stopped or has disabled itself.
+    pub(super) fn is_out_of_service(&self) -> bool {
+        !self.machine.has_process() || self.serving().is_some_and(|node| node.is_disabled())
     }
 
     /// Waits until the current process has finished starting.
@@ -143,6 +152,7 @@ impl Node {
         let log = opened.log.clone();
         let opened = for_consensus(opened);
         let recovered = recover(&opened).expect("a crash damages no data");
+        let has_loaded_wrong_row = wrong_row::is_in(&recovered.view.read());
         let secret = ClusterSecret::from_bytes(b"the-cluster-secret-of-all-simulations");
         let ring = SecretRing::new(vec![secret.expect("it is long enough")]);
         let ring = Arc::new(ring.expect("it has one secret"));
@@ -164,7 +174,7 @@ impl Node {
         });
         events.open_keys();
         events.show_digest();
-        let (policy, init_ring) = (plan.policy.clone(), ring.clone());
+        let (policy, init_ring) = (plan.initial_policy.clone(), ring.clone());
         let parts = Parts {
             settings: settings(id, &plan),
             opened,
@@ -197,6 +207,7 @@ impl Node {
             hub,
             ring,
             plan,
+            has_loaded_wrong_row,
             events,
         }
     }
@@ -205,10 +216,14 @@ impl Node {
         self.events.keys.lock().expect("no panic").clone()
     }
 
+    pub(super) fn is_disabled(&self) -> bool {
+        self.cluster.contradiction().is_some()
+    }
+
     pub(super) fn describe(&self) -> String {
         let cluster = &self.cluster;
         format!(
-            "node {}: term {}, leader {:?}, applied {}, members {:?}, voters {:?}, clock {:?}, refusals {:?}",
+            "node {}: term {}, leader {:?}, applied {}, members {:?}, voters {:?}, clock {:?}, refusals {:?}, data problem {:?}, replication problem {:?}",
             self.id,
             cluster.term(),
             cluster.leader_heard(),
@@ -217,23 +232,21 @@ impl Node {
             cluster.voters(),
             cluster.clock_disbelief(),
             cluster.refusals(),
+            cluster.data_problem(),
+            cluster.replication_problem(),
         )
     }
 
-    /// No simulated fault may stop a node permanently.
-    async fn watch_for_its_end(&self) {
-        let why = loop {
-            if let Some(why) = self.cluster.contradiction() {
-                break why.to_owned();
-            }
-            if let Ok(why) = wait::timeout(CONTRADICTION_CHECK, self.cluster.died()).await {
-                break why;
-            }
-        };
+    /// No simulated fault may stop Raft. [`wrong_row::check`] decides whether a node may be disabled.
+    async fn watch_for_exit(&self) {
+        let reason = self.cluster.died().await;
+        if self.is_disabled() {
+            return;
+        }
         notes::with(|notes| {
             notes.violation = Some(Violation {
                 rule: "a node has stopped serving",
-                evidence: vec![format!("node {}: {why}", self.id)],
+                evidence: vec![format!("node {}: {reason}", self.id)],
             });
         });
     }
@@ -326,9 +339,14 @@ impl EventListener {
             index: state.last_applied(),
             digest: state.digest(),
         };
+        let is_wrong = wrong_row::is_in(&state);
         notes::with(|notes| {
             notes.applied.note(shown.index);
-            notes.history.digests.push(shown);
+            if is_wrong {
+                notes.wrong_row.holders.insert(self.id);
+            } else {
+                notes.history.digests.push(shown);
+            }
         });
     }
 }

@@ -1,10 +1,11 @@
 //! State shared by a simulation's callers: the history, and the data needed to identify sessions
 //! and JWTs.
 
+use super::faults::wrong_row::WrongRow;
 use super::invariants::AppliedTimes;
 use super::plan::Plan;
 use crate::history::{CallNumber, History, JwtFacts, NewSession, Place, Request, Response};
-use curfew_model::domain::{LimitMode, SessionId};
+use curfew_model::domain::SessionId;
 use history_checker::Violation;
 use history_checker::probes::Probes;
 use simulated_machine::chance::magnitude;
@@ -37,6 +38,7 @@ pub(super) struct Notes {
     pub(super) have_written: BTreeSet<Host>,
     /// The old and the new node of a replacement that has just been asked for.
     pub(super) replacement: Option<(Host, Host)>,
+    pub(super) wrong_row: WrongRow,
     pub(super) applied: AppliedTimes,
     /// What has ended the simulation before its time.
     pub(super) violation: Option<Violation>,
@@ -73,9 +75,8 @@ pub(super) fn probe<T>(record: impl FnOnce(&mut Probes) -> T) -> T {
 
 pub(super) fn begin(plan: &Plan) {
     with(|notes| {
-        let limit = plan.policy.sessions_per_user;
-        notes.history.evicts = limit.is_some_and(|it| it.mode == LimitMode::EvictOldest(()));
-        notes.history.max_staleness_us = plan.max_staleness_ms.end() * 1_000;
+        notes.history.evicts = plan.policies.may_evict;
+        notes.history.max_staleness_us = plan.policies.max_staleness_ms.end() * 1_000;
     });
 }
 

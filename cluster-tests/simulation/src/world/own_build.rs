@@ -14,6 +14,10 @@ mod with_flags {
     pub(crate) use std::convert::identity as for_consensus;
     pub(crate) use tokio::time::advance;
 
+    pub(crate) fn replace_state(view: &curfew_state::View, state: curfew_state::State) {
+        view.replace(state);
+    }
+
     /// A panic in one of its tasks ends the simulation.
     pub(crate) fn paused_runtime() -> Runtime {
         let runtime = Builder::new_current_thread()
@@ -36,6 +40,10 @@ mod without_flags {
 
     /// In this build, consensus wants a real disk and a real socket.
     pub(crate) fn for_consensus<Simulated, Real>(_: Simulated) -> Real {
+        unreachable!("{WHY}")
+    }
+
+    pub(crate) fn replace_state(_: &curfew_state::View, _: curfew_state::State) {
         unreachable!("{WHY}")
     }
 

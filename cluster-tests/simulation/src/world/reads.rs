@@ -1,9 +1,11 @@
 //! Reads at a node, in the steps of the session service: first the lease or a barrier, then the state.
 
+use super::faults::wrong_row;
 use super::invariants::checked_barrier;
 use super::node::{ISSUER, Node};
 use super::notes::{self, HeldJwt, session_id};
-use super::plain;
+use super::writes::uses_short_defaults;
+use super::{plain, policy};
 use crate::history::{
     CallNumber, JwtFacts, Place, Request, Response, SeenSession, StoredKey, Verdict,
 };
@@ -80,8 +82,19 @@ fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
         }) => Verdict::Expired,
         SessionStatus::Ended(_) => Verdict::Revoked,
     };
+    let default_deadline_ms = policy::default_deadline_ms(&state, &session);
     drop(state);
-    notes::probe(|probes| probes.verdict_times_ms.insert(call, now.0));
+    wrong_row::check_serving(node);
+    notes::with(|notes| {
+        let start = notes.history.calls[number].request;
+        let probes = &mut notes.history.probes;
+        if matches!(start, Request::Start(new) if uses_short_defaults(node, new)) {
+            probes
+                .default_deadlines_ms
+                .insert(call, default_deadline_ms);
+        }
+        probes.verdict_times_ms.insert(call, now.0);
+    });
     if verdict == Verdict::Active {
         mint_if_due(node, number, &session);
     }
@@ -92,6 +105,7 @@ fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
 /// none: its JWT may outlast it by some seconds, and the end of an expired session is in no feed.
 pub(super) fn mint_if_due(node: &Node, number: CallNumber, session: &Session) {
     let Some(keys) = node.keys() else { return };
+    let policy = node.cluster.view().read().policy().clone();
     notes::with(|notes| {
         let Request::Start(new) = notes.history.calls[number].request else {
             return;
@@ -109,7 +123,7 @@ pub(super) fn mint_if_due(node: &Node, number: CallNumber, session: &Session) {
         let minted = keys.mint(Mint {
             issuer: ISSUER,
             session,
-            policy: &node.plan.policy,
+            policy: &policy,
             now: node.cluster.now(),
             jti: random::public_id(),
         });

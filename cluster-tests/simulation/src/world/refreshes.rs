@@ -272,7 +272,7 @@ fn check_access(node: &Node, request: &RefreshRequest, client: &Client, has_succ
         ..
     } = *request;
     if let Some(outpaced_ms) = client.theft.and_then(|theft| theft.outpaced_ms) {
-        let deadline_ms = outpaced_ms + node.plan.max_staleness_ms.end();
+        let deadline_ms = outpaced_ms + node.plan.policies.max_staleness_ms.end();
         require(sent_ms <= deadline_ms, ACCESS_KEPT, node, || {
             format!(
                 "session {session} accepted a refresh sent at {sent_ms} ms, \

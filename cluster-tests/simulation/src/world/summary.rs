@@ -2,18 +2,20 @@
 
 use super::notes::Reached;
 use crate::history::{History, Request, Response};
+use serde::{Deserialize, Serialize};
 use simulated_machine::network;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
     seeds: u64,
     simulated_ms: u64,
     calls: u64,
     /// Stands for all packets and all calls, with their times. That of several seeds is the sum.
-    trace: u64,
-    reached: Reached,
+    pub(crate) trace: u64,
+    reached: BTreeMap<String, u64>,
 }
 
 impl Summary {
@@ -53,7 +55,10 @@ impl Summary {
             simulated_ms: network::now_ms(),
             calls: history.calls.len() as u64,
             trace: trace.finish(),
-            reached,
+            reached: reached
+                .into_iter()
+                .map(|(what, count)| (what.to_owned(), count))
+                .collect(),
         }
     }
 
@@ -63,7 +68,7 @@ impl Summary {
         self.calls += other.calls;
         self.trace = self.trace.wrapping_add(other.trace);
         for (what, count) in &other.reached {
-            *self.reached.entry(what).or_default() += count;
+            *self.reached.entry(what.clone()).or_default() += count;
         }
     }
 }

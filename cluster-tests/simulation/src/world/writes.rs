@@ -1,10 +1,12 @@
 //! Turns the requests of callers into the commands that the session service would propose.
 
-use super::invariants::check_start;
+use super::faults::wrong_row;
+use super::invariants::{check_retention, check_start};
 use super::machine::WALL_MS_AT_START;
 use super::node::Node;
 use super::notes::{self, session_id, session_number};
 use super::plain;
+use super::policy::{LIFETIME_MIN_MS, LONG_LIFETIME_MS};
 use super::reads::{key_hash, mint_if_due, seen};
 use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, StoredKey};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
@@ -16,8 +18,8 @@ use curfew_model::command::{
     Transaction, UserSelector, WithdrawSigningKey, WriteFacts,
 };
 use curfew_model::domain::{
-    Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter, SigningKeyRecord,
-    SigningKeyState, Timestamp, TokenHash,
+    Alg, Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
+    SigningKeyRecord, SigningKeyState, Timestamp, TokenHash,
 };
 use curfew_platform::random;
 use curfew_state::State;
@@ -50,23 +52,18 @@ pub(super) fn provider() -> Provider {
     }
 }
 
-pub(super) fn next_key(node: &Node) -> SigningKeyRecord {
+pub(super) fn next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
     let (now, state) = (node.cluster.now(), SigningKeyState::Next(()));
-    tokens::make_key(
-        &node.ring,
-        now,
-        state,
-        random::bytes(),
-        node.plan.policy.jwt_alg,
-    )
+    tokens::make_key(&node.ring, now, state, random::bytes(), alg)
 }
 
 /// Proposes a command that the checker need not understand. Returns whether it was done.
 pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
-    let call = notes::begin_call(
-        Place::Node(node.id.into()),
-        Request::Other(command.variant()),
-    );
+    let name = match &command {
+        Command::SetPolicy(change) if change.next.is_some() => "ReplaceNextKey",
+        _ => command.variant(),
+    };
+    let call = notes::begin_call(Place::Node(node.id.into()), Request::Other(name));
     plain::probe_write(call, &command);
     let response = response(&node.cluster.propose(random::command_id(), command).await);
     notes::end_call(call, response);
@@ -81,6 +78,9 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
     if let Request::Start(new) = request {
         let new = NewSession {
             retries: new.retries.map(|first| first.min(call)),
+            ttl_ms: uses_short_defaults(&node, new)
+                .then_some(LIFETIME_MIN_MS)
+                .or(new.ttl_ms),
             ..new
         };
         notes::with(|notes| {
@@ -96,6 +96,12 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
     let Some(command) = command(&node, call, request) else {
         return notes::end_call(call, Response::Refused);
     };
+    let revoked_jwts = match request {
+        Request::Revoke(Reach::Session(session)) => {
+            notes::with(|notes| notes.jwts.get(&session).cloned())
+        }
+        _ => None,
+    };
     let proposed = node
         .cluster
         .propose_keyed(random::command_id(), command, idempotency);
@@ -105,6 +111,9 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
         notes::probe(|probes| probes.disk_rejections.insert(call));
     }
     let Ok(done) = result else { return };
+    for jwt in revoked_jwts.iter().flatten() {
+        check_retention(&node, done.index, jwt);
+    }
     match (request, &done.outcome) {
         (Request::Start(_), Outcome::Session(session)) => {
             check_start(&node, began_ms, session);
@@ -159,7 +168,7 @@ pub(super) fn response(result: &Result<Done, ProposeError>) -> Response {
 fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
     let (now, state) = (node.cluster.now(), node.cluster.view().read());
     Some(match request {
-        Request::Start(new) => Command::Start(start(call, new)),
+        Request::Start(new) => Command::Start(start(node, call, new)),
         Request::Change(session) => Command::Patch(Patch {
             session_id: session_id(session),
             expected_version: state.session(&session_id(session))?.version,
@@ -192,7 +201,19 @@ fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
     })
 }
 
-fn start(call: CallNumber, new: NewSession) -> Start {
+/// Whether the policy's default lifetimes make a session expire during the run. The history then
+/// contains only a lower bound for the session's TTL.
+pub(super) fn uses_short_defaults(node: &Node, new: NewSession) -> bool {
+    node.plan.policies.has_short_lifetimes && (new.ttl_ms.is_some() || new.user.is_none())
+}
+
+pub(super) fn start(node: &Node, call: CallNumber, new: NewSession) -> Start {
+    let has_own_lifetimes = !uses_short_defaults(node, new);
+    let long_ms = node
+        .plan
+        .policies
+        .has_short_lifetimes
+        .then_some(LONG_LIFETIME_MS);
     let user_id = new.user.map(user_id);
     let link = (user_id.as_deref().zip(new.linked_at))
         .map(|(sub, second)| provider().link(sub, None, moment(second)));
@@ -206,9 +227,9 @@ fn start(call: CallNumber, new: NewSession) -> Start {
             WEB
         }
         .to_owned(),
-        ttl_ms: new.ttl_ms,
-        idle_timeout_ms: None,
-        attributes: "{}".to_owned(),
+        ttl_ms: new.ttl_ms.or(long_ms).filter(|_| has_own_lifetimes),
+        idle_timeout_ms: long_ms.filter(|_| has_own_lifetimes),
+        attributes: wrong_row::attributes(call),
         claims: "{}".to_owned(),
         factors: Vec::new(),
         audience: vec!["curfew".to_owned()],
@@ -252,7 +273,7 @@ fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
             return Some(Command::WithdrawSigningKey(WithdrawSigningKey {
                 generation: state.keyring().generation,
                 kid: notes::with(|notes| notes.kids.get(key).cloned())?,
-                next: next_key(node),
+                next: next_key(node, state.policy().jwt_alg),
                 reason: None,
             }));
         }

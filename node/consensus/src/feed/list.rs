@@ -4,6 +4,7 @@ use super::frame::ListedRevocation;
 use super::freshness_fields::FreshnessFields;
 use super::hub::Hub;
 use super::stream::PAGE_ENTRIES;
+use crate::machine::page_size;
 use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
 use std::sync::Arc;
 
@@ -61,17 +62,17 @@ impl Hub {
     /// read.
     fn fill(&self, page: &mut Page, mut after: LogIndex, reported: LogIndex) -> Option<LogIndex> {
         loop {
-            let entries = self
-                .view()
-                .read()
-                .revocations_after(after, reported, PAGE_ENTRIES);
+            let entries =
+                self.view()
+                    .read()
+                    .revocations_after(after, reported, page_size(PAGE_ENTRIES));
             for entry in &entries {
                 if !page.take(entry) {
                     return Some(after);
                 }
                 after = entry.index;
             }
-            if entries.len() < PAGE_ENTRIES {
+            if entries.len() < page_size(PAGE_ENTRIES) {
                 return None;
             }
         }

@@ -7,6 +7,7 @@ use super::hub::{Hub, Look};
 use super::ring::{Place, RingItem};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
+use crate::machine::page_size;
 use bytes::Bytes;
 use curfew_model::domain::{LogIndex, RevocationEntry};
 use std::collections::VecDeque;
@@ -118,7 +119,7 @@ impl Stream {
             if state.revocations_floor() > after {
                 None
             } else {
-                Some(state.revocations_after(after, upto, PAGE_ENTRIES))
+                Some(state.revocations_after(after, upto, page_size(PAGE_ENTRIES)))
             }
         };
         let Some(page) = page else {
@@ -128,7 +129,7 @@ impl Stream {
         for entry in page.iter().filter(|entry| changes || !entry.is_change()) {
             self.push_entry(entry);
         }
-        if page.len() < PAGE_ENTRIES {
+        if page.len() < page_size(PAGE_ENTRIES) {
             assert!(
                 upto >= self.course.position,
                 "a backlog ends before its stream (G8)"
@@ -151,7 +152,10 @@ impl Stream {
     }
 
     fn read_ring(&mut self) -> Refill {
-        match self.hub.items_from(self.course.place, LOOK_ITEMS) {
+        match self
+            .hub
+            .items_from(self.course.place, page_size(LOOK_ITEMS))
+        {
             Look::Items(items) if items.is_empty() => return Refill::Nothing,
             Look::Items(items) => self.take(items),
             Look::Overtaken(reported, head) => self.catch_up(reported, head),

@@ -33,7 +33,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The most entries per append. The size of a frame is a second limit.
-const APPEND_ENTRIES_MAX: u64 = 300;
+const APPEND_ENTRIES_MAX: usize = 300;
 
 /// Everything that [`Cluster::start`] needs.
 pub struct Parts {
@@ -215,7 +215,7 @@ async fn start_engine(
 fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
     let config = Config {
         cluster_name: "curfew".to_owned(),
-        max_payload_entries: APPEND_ENTRIES_MAX,
+        max_payload_entries: machine::page_size(APPEND_ENTRIES_MAX) as u64,
         snapshot_policy: SnapshotPolicy::Never,
         // openraft purges nothing by itself; the module `purge` does.
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -341,7 +341,8 @@ async fn next_batch(
             bytes += proposal.len();
         }
         batch.push((entry, responder));
-        let is_full = batch.len() >= APPLY_BATCH_MAX || bytes >= APPLY_BATCH_BYTES;
+        let is_full =
+            batch.len() >= machine::page_size(APPLY_BATCH_MAX) || bytes >= APPLY_BATCH_BYTES;
         next = if is_full {
             None
         } else {

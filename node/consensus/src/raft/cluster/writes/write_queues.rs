@@ -2,6 +2,7 @@
 //! batches.
 
 use super::write_lease::wait_for_write_lease;
+use crate::machine::page_size;
 use crate::raft::cluster::gather::{BatchUnderWay, Pickup, ResultsPending};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
 use crate::raft::peers::calls::{Calls, PeerCallError};
@@ -157,7 +158,7 @@ impl WaitingWrites {
         }
         // A call to hurry was meant for the writes that are taken now.
         let _ = self.hurry.notified().now_or_never();
-        self.waiting.recv_many(writes, BATCH_MAX).await > 0
+        self.waiting.recv_many(writes, page_size(BATCH_MAX)).await > 0
     }
 
     /// Takes one batch from the beginning of `writes`.

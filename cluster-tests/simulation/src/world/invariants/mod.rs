@@ -1,9 +1,11 @@
 //! Invariants that need a view of all hosts. They stop the simulation at the faulty step, even if
 //! no caller queries a session that would reveal the fault.
 
+pub(super) mod durability;
+
 use super::machine::WALL_MS_AT_START;
 use super::node::Node;
-use super::notes;
+use super::notes::{self, HeldJwt};
 use curfew_consensus::raft::BarrierError;
 use curfew_model::domain::Session;
 use history_checker::{CLOCK_ERROR_MS, Violation};
@@ -34,6 +36,14 @@ impl AppliedTimes {
 pub(super) fn check_lease(node: &Node) {
     let freshness = node.cluster.freshness();
     if freshness.fresh {
+        let bound_ms = node.cluster.view().read().policy().max_staleness_ms;
+        let rule = "G3: a lease outlasts the node's current max_staleness";
+        require(freshness.staleness_ms <= bound_ms, rule, node, || {
+            format!(
+                "its lease is {} ms old, and the limit is {bound_ms} ms",
+                freshness.staleness_ms
+            )
+        });
         let as_of_ms = now_ms().saturating_sub(freshness.staleness_ms + 1);
         let needed = notes::with(|notes| notes.applied.before(as_of_ms));
         let applied = node.cluster.applied();
@@ -72,6 +82,28 @@ pub(super) fn check_start(node: &Node, began_ms: u64, session: &Session) {
             session.rev
         )
     });
+}
+
+/// The revocation at `index` must be retained until a JWT that it covers has expired, even if the
+/// policy has changed since that JWT was issued.
+pub(super) fn check_retention(node: &Node, index: u64, jwt: &HeldJwt) {
+    let kid = notes::with(|notes| notes.kids[jwt.facts.key].clone());
+    let state = node.cluster.view().read();
+    // An earlier key may have been withdrawn, which invalidates its JWTs.
+    let is_current = state
+        .keyring()
+        .signing()
+        .is_some_and(|key| *key.kid == *kid);
+    let entry = state.revocations_after(index - 1, index, 1).pop();
+    drop(state);
+    if let Some(entry) = entry.filter(|_| is_current) {
+        let error_ms = CLOCK_ERROR_MS + notes::with(|notes| notes.history.frozen_ms);
+        let early_ms = jwt.expires_at_ms.saturating_sub(entry.until.0);
+        let rule = "G3: a revocation expires before a JWT that it covers";
+        require(early_ms <= error_ms, rule, node, || {
+            format!("entry {index} expires {early_ms} ms too early")
+        });
+    }
 }
 
 /// The round trip to the nearest other member; 0 for a single voter, which asks no other node.

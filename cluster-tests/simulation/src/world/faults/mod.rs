@@ -1,11 +1,14 @@
 //! Faults, and the operator actions that are interleaved with them.
 
+pub(super) mod scenarios;
+pub(super) mod wrong_row;
+
 use super::hosts::{Hosts, NODES};
 use super::machine::JUMP_MIN_MS;
 use super::node::{Node, NodeHost, peer_address};
 use super::plan::Plan;
 use super::verifier::VerifierHost;
-use super::{api, notes};
+use super::{api, notes, policy};
 use curfew_consensus::raft::NewMember;
 use curfew_platform::clock::wait::sleep;
 use simulated_machine::chance::{below, magnitude, one_in, pick, within};
@@ -48,6 +51,8 @@ faults! {
     Reset "faults: reset connections",
     /// A host gives up its connections, and what it has sent last arrives later. So a retry overtakes it.
     GivenUp "faults: connections given up",
+    /// All links to or from one node have limited bandwidth.
+    SlowLink "faults: slow links",
     Pause "faults: pauses",
     /// A virtual machine is frozen along with its boot clock. Its wall clock may be wrong until it
     /// resumes.
@@ -57,8 +62,12 @@ faults! {
     PowerCut "faults: power cuts of all nodes",
     SlowDisk "faults: slow disks",
     FullDisk "faults: full disks",
+    /// One bit flips in a node's state, either in memory or on disk. Happens at most once per run.
+    WrongRow "faults: wrong rows attempted",
+    DamagedSnapshot "faults: damaged snapshots attempted",
     /// One wall clock is wrong.
     ClockStep "faults: wrong clocks",
+    Policy "operator: policy changes asked",
     Transfer "operator: transfers asked",
     Snapshot "operator: snapshots asked",
     /// A node joins, replaces another one, or is removed.
@@ -162,6 +171,22 @@ impl<'a> Faults<'a> {
                 hosts.node(node).limit_disk(Some(below(2) * (40 << 20)));
                 self.after(ms, move |hosts| hosts.node(node).limit_disk(None));
             }
+            Fault::SlowLink => {
+                limit_bandwidth(node, Some(magnitude(2..=250) as usize));
+                self.after(ms, move |_| limit_bandwidth(node, None));
+            }
+            Fault::WrongRow if one_in(2) => _ = wrong_row::inject_in_memory(hosts.node(node)),
+            Fault::WrongRow => {
+                if wrong_row::inject_on_disk(hosts.node(node)) {
+                    self.crash(hosts, node, magnitude(1..=ms));
+                }
+            }
+            Fault::DamagedSnapshot => {
+                if hosts.node(node).disk.damage_snapshot() {
+                    notes::reach("snapshots damaged");
+                }
+            }
+            Fault::Policy => hosts.node(node).call(policy::change),
             Fault::ClockStep => self.step_clock(hosts, host, ms),
             Fault::Transfer => hosts.node(node).call(async move |node| {
                 let _ = node.cluster.transfer(Some(any_node.into())).await;
@@ -272,6 +297,15 @@ fn links_around(apart: [Host; 2]) -> Vec<(Host, Host)> {
         1 => inward.collect(),
         _ => outward.chain(inward).collect(),
     }
+}
+
+fn limit_bandwidth(node: Host, bytes_per_ms: Option<usize>) {
+    network::with(|network| {
+        for other in NODES {
+            network.set_bandwidth(other, node, bytes_per_ms);
+            network.set_bandwidth(node, other, bytes_per_ms);
+        }
+    });
 }
 
 fn disturb_connections(fault: Fault, host: Host, ms: u64) {

@@ -1,0 +1,283 @@
+//! Scripted faults with deadlines. Random faults are repaired before the simulator checks for
+//! progress, so they can't show that a cluster recovers quickly, or while a fault persists.
+
+use super::{limit_bandwidth, wrong_row};
+use crate::history::{NewSession, Request};
+use crate::world::hosts::Hosts;
+use crate::world::invariants::require;
+use crate::world::node::Node;
+use crate::world::plan::Plan;
+use crate::world::{RECOVERY_MAX_MS, callers, notes, policy, writes};
+use curfew_model::command::{Command, DeleteExpired, Start};
+use curfew_model::domain::Policy;
+use futures::future::join_all;
+use history_checker::Violation;
+use simulated_machine::chance::{magnitude, one_in, pick, within};
+use simulated_machine::network::Host;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the cluster may take to detect a wrong row, or to report a stalled follower.
+const DETECTION_MAX_MS: u64 = 10_000;
+/// The documented time from detecting a mismatch until the healthy majority serves again.
+const RESUME_MAX_MS: u64 = 10_000;
+/// How long a scenario watches for something that must not happen.
+const OBSERVATION_MS: u64 = 5_000;
+const LARGE_SESSION_BYTES: usize = 50_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::world) enum Scenario {
+    /// One node has a wrong row while all voters are running.
+    Outvote,
+    /// One node has a wrong row while too few voters are running to outvote it.
+    Dispute,
+    /// A follower catches up over a link that stays slow.
+    SlowCatchUp,
+    /// A follower needs a snapshot, and every copy of the snapshot is damaged.
+    SnapshotRebuild,
+    /// A follower needs a snapshot, but has no disk space for it.
+    SnapshotWithoutSpace,
+}
+
+impl Scenario {
+    pub(in crate::world) const ALL: &[Self] = &[
+        Self::Outvote,
+        Self::Dispute,
+        Self::SlowCatchUp,
+        Self::SnapshotRebuild,
+        Self::SnapshotWithoutSpace,
+    ];
+
+    pub(in crate::world) fn run(self, plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+        hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)?;
+        // The random policy could reject the sessions that a scenario needs.
+        on_leader(hosts, async |node| {
+            let policy = Policy {
+                max_staleness_ms: node.plan.initial_policy.max_staleness_ms,
+                ..Policy::default()
+            };
+            let command = policy::command(&node, &node.cluster.view().read(), policy);
+            writes::propose_other(&node, command).await;
+            writes::write(node, Request::Start(login())).await;
+        })?;
+        pass_time(hosts, within(0..=1_000))?;
+        tracing::info!(scenario = ?self);
+        match self {
+            Self::Outvote => outvote(plan, hosts),
+            Self::Dispute => dispute(plan, hosts),
+            Self::SlowCatchUp => slow_catch_up(hosts),
+            Self::SnapshotRebuild => snapshot_rebuild(hosts),
+            Self::SnapshotWithoutSpace => snapshot_without_space(hosts),
+        }
+    }
+}
+
+fn outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    let id = leader_or_follower(hosts)?;
+    if one_in(3) && wrong_row::inject_on_disk(hosts.node(id)) {
+        // If all nodes restart, the wrong node can win the election.
+        let restarted = if one_in(2) {
+            id..=id
+        } else {
+            1..=plan.founders
+        };
+        for id in restarted {
+            hosts.node(id).kill();
+            hosts.node(id).start_process();
+        }
+        pass_time(hosts, 100)?;
+    } else {
+        wrong_row::inject_in_memory(hosts.node(id));
+    }
+    wait_for_detection(hosts)?;
+    callers::write_everywhere(hosts);
+    hosts.run_until(
+        "the majority disables the wrong node and resumes",
+        RESUME_MAX_MS,
+        |hosts| {
+            hosts
+                .serving()
+                .all(|node| node.is_disabled() || !wrong_row::is_wrong(&node))
+                && callers::have_written_everywhere(hosts)
+        },
+    )?;
+    notes::reach("scenarios: wrong nodes outvoted");
+    Ok(())
+}
+
+fn dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    let stopped = (0..(plan.founders - 1) / 2).map(|_| stop_follower(hosts));
+    let stopped = stopped.collect::<Result<Vec<_>, _>>()?;
+    if one_in(2) {
+        purge_log(hosts, stopped[0])?;
+    }
+    let id = leader_or_follower(hosts)?;
+    wrong_row::inject_in_memory(hosts.node(id));
+    wait_for_detection(hosts)?;
+    pass_time(hosts, OBSERVATION_MS)?;
+    for node in hosts.serving() {
+        let rule = "G9: a node was disabled although no majority agrees";
+        require(!node.is_disabled(), rule, &node, || {
+            format!("nodes {stopped:?} are stopped")
+        });
+    }
+    for id in stopped {
+        hosts.node(id).start_process();
+    }
+    notes::reach("scenarios: disputes without a majority");
+    Ok(())
+}
+
+fn slow_catch_up(hosts: &mut Hosts) -> Result<(), Violation> {
+    let id = stop_follower(hosts)?;
+    let sessions = within(10..=40) as usize;
+    on_leader(hosts, async move |node| {
+        let commands = (0..sessions).map(|number| {
+            Command::Start(Start {
+                attributes: format!(r#"{{"padding":"{}"}}"#, "x".repeat(LARGE_SESSION_BYTES)),
+                ..writes::start(&node, usize::MAX - number, login())
+            })
+        });
+        join_all(commands.map(|command| writes::propose_other(&node, command))).await;
+    })?;
+    if one_in(2) {
+        purge_log(hosts, id)?;
+    }
+    let bytes_per_ms = magnitude(20..=250) as usize;
+    limit_bandwidth(id, Some(bytes_per_ms));
+    hosts.node(id).start_process();
+    let transfer_ms = (sessions * LARGE_SESSION_BYTES / bytes_per_ms) as u64;
+    tracing::info!(
+        id,
+        bytes_per_ms,
+        transfer_ms,
+        "a follower restarts on a slow link"
+    );
+    // Heartbeats share the link, and the leader may resend a batch while it locates the log's end.
+    wait_for_catch_up(hosts, id, 2 * transfer_ms + RESUME_MAX_MS)?;
+    notes::reach("scenarios: catch-ups on a slow link");
+    Ok(())
+}
+
+fn snapshot_rebuild(hosts: &mut Hosts) -> Result<(), Violation> {
+    let id = stop_follower(hosts)?;
+    purge_log(hosts, id)?;
+    for host in &hosts.nodes {
+        host.disk.damage_snapshot();
+    }
+    hosts.node(id).start_process();
+    wait_for_catch_up(hosts, id, RECOVERY_MAX_MS)?;
+    notes::reach("scenarios: damaged snapshots rebuilt");
+    Ok(())
+}
+
+fn snapshot_without_space(hosts: &mut Hosts) -> Result<(), Violation> {
+    let id = stop_follower(hosts)?;
+    purge_log(hosts, id)?;
+    // This is enough space for log entries, but not for a snapshot.
+    hosts.node(id).limit_disk(Some(8 << 20));
+    hosts.node(id).start_process();
+    hosts.run_until(
+        "the follower reports its lack of space",
+        DETECTION_MAX_MS,
+        |hosts| {
+            let follower = hosts.serving().find(|node| node.id == id);
+            let problem = follower.and_then(|node| node.cluster.replication_problem());
+            problem.is_some_and(|problem| problem.contains("disk space"))
+        },
+    )?;
+    pass_time(hosts, within(0..=OBSERVATION_MS))?;
+    hosts.node(id).limit_disk(None);
+    wait_for_catch_up(hosts, id, RECOVERY_MAX_MS)?;
+    notes::reach("scenarios: snapshots that waited for space");
+    Ok(())
+}
+
+fn login() -> NewSession {
+    NewSession {
+        user: Some(0),
+        ..NewSession::default()
+    }
+}
+
+fn leader(hosts: &mut Hosts) -> Result<Arc<Node>, Violation> {
+    hosts.run_until("a node leads", RECOVERY_MAX_MS, |hosts| {
+        hosts.leader().is_some()
+    })?;
+    Ok(hosts.leader().expect("a node leads"))
+}
+
+fn follower(hosts: &mut Hosts) -> Result<Host, Violation> {
+    let leader = leader(hosts)?.id;
+    let ids = hosts.serving().map(|node| node.id);
+    let followers: Vec<_> = ids.filter(|id| *id != leader).collect();
+    Ok(*pick(&followers).expect("a majority is running"))
+}
+
+fn leader_or_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
+    match one_in(2) {
+        true => Ok(leader(hosts)?.id),
+        false => follower(hosts),
+    }
+}
+
+fn stop_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
+    let id = follower(hosts)?;
+    hosts.node(id).kill();
+    Ok(id)
+}
+
+/// Runs a task on the leader until it completes.
+fn on_leader<F>(hosts: &mut Hosts, task: impl FnOnce(Arc<Node>) -> F) -> Result<(), Violation>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let id = leader(hosts)?.id;
+    hosts.node(id).call(task);
+    hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)
+}
+
+/// Makes the running nodes purge entries that a stopped follower lacks.
+fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
+    on_leader(hosts, async |node| {
+        let write =
+            |_| writes::propose_other(&node, Command::DeleteExpired(DeleteExpired { max: 0 }));
+        join_all((0..node.plan.log_keep_entries + 2).map(write)).await;
+    })?;
+    for host in &hosts.nodes {
+        host.call(async |node| {
+            let _ = node.cluster.barrier().await;
+            let _ = node.cluster.new_snapshot(Duration::from_secs(5)).await;
+        });
+    }
+    let last = hosts.node(stopped).disk.log_bounds().last;
+    hosts.run_until("the logs are purged", RECOVERY_MAX_MS, |hosts| {
+        let mut running = hosts.nodes.iter().filter(|host| host.machine.has_process());
+        running.all(|host| host.disk.log_bounds().last_purged > last)
+    })
+}
+
+/// Also returns if the wrong row is deleted before it is detected.
+fn wait_for_detection(hosts: &mut Hosts) -> Result<(), Violation> {
+    // Nodes compare the digests that they recorded after an entry, so the log must advance.
+    callers::write_everywhere(hosts);
+    hosts.run_until("a node detects the wrong row", DETECTION_MAX_MS, |hosts| {
+        hosts
+            .serving()
+            .any(|node| node.cluster.data_problem().is_some())
+            || !hosts.serving().any(|node| wrong_row::is_wrong(&node))
+    })
+}
+
+fn wait_for_catch_up(hosts: &mut Hosts, id: Host, within_ms: u64) -> Result<(), Violation> {
+    let index = leader(hosts)?.cluster.applied();
+    hosts.run_until("the follower catches up", within_ms, |hosts| {
+        hosts
+            .serving()
+            .any(|node| node.id == id && node.cluster.applied() >= index)
+    })
+}
+
+fn pass_time(hosts: &mut Hosts, ms: u64) -> Result<(), Violation> {
+    (0..ms).try_for_each(|_| hosts.tick())
+}

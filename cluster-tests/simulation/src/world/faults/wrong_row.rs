@@ -1,0 +1,216 @@
+//! Flips one bit in one node's state, and checks how the cluster responds.
+//!
+//! The bit is in a session's attributes, which affect no verdict. The history checker's rules
+//! therefore still apply to the wrong node, except that its digests differ.
+
+use crate::history::CallNumber;
+use crate::world::RECOVERY_MAX_MS;
+use crate::world::hosts::Hosts;
+use crate::world::invariants::durability::Durability;
+use crate::world::invariants::require;
+use crate::world::node::{Node, NodeHost};
+use crate::world::notes::{self, session_id};
+use crate::world::own_build::replace_state;
+use curfew_state::{Loader, State};
+use history_checker::Violation;
+use simulated_machine::chance::below;
+use simulated_machine::network::{Host, now_ms};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+/// How long a snapshot read that began before a dispute may take to finish.
+const PENDING_READ_MAX_MS: u64 = 100;
+
+#[derive(Default)]
+pub(in crate::world) struct WrongRow {
+    session: Option<CallNumber>,
+    /// The nodes that have ever had the row. A snapshot can copy it before it is detected.
+    pub(in crate::world) holders: BTreeSet<Host>,
+}
+
+/// The correct attributes of a session, which also identify its row.
+pub(in crate::world) fn attributes(session: CallNumber) -> String {
+    format!(r#"{{"login":{session}}}"#)
+}
+
+/// Whether a state contains the wrong row.
+pub(in crate::world) fn is_in(state: &State) -> bool {
+    notes::with(|notes| notes.wrong_row.session).is_some_and(|number| {
+        let session = state.session(&session_id(number));
+        session.is_some_and(|session| session.attributes.contains("mogin"))
+    })
+}
+
+/// Corrupts the state of a running node, as a bug in `apply` would. Returns whether it did.
+pub(super) fn inject_in_memory(host: &NodeHost) -> bool {
+    let Some(node) = host.serving() else {
+        return false;
+    };
+    inject(host, "wrong rows in memory", |session| {
+        let state = node.cluster.view().read();
+        if state.session(&session_id(session)).is_none() {
+            return false;
+        }
+        let mut loader = Loader::new();
+        let mut has_flipped = false;
+        for (key, mut value) in state.rows() {
+            has_flipped = has_flipped || flip_bit(&mut value, session);
+            loader.row(&key, &value).expect("the row is well formed");
+        }
+        let corrupted = loader.finish(state.last_applied());
+        drop(state);
+        replace_state(
+            node.cluster.view(),
+            corrupted.expect("the rows are consistent"),
+        );
+        has_flipped
+    })
+}
+
+/// Corrupts the tables that the node's next process will load. Returns whether it did.
+pub(super) fn inject_on_disk(host: &NodeHost) -> bool {
+    inject(host, "wrong rows on disk", |session| {
+        host.disk.corrupt_row(|value| flip_bit(value, session))
+    })
+}
+
+/// Checks one node after each millisecond.
+pub(in crate::world) fn check(host: &mut NodeHost, durability: &Durability) {
+    let snapshot_reads = host.disk.take_snapshot_reads();
+    let Some(node) = host.serving().filter(|_| host.machine.is_running()) else {
+        return;
+    };
+    let Some(problem) = node.cluster.data_problem() else {
+        host.disputed_ms = 0;
+        if node.has_loaded_wrong_row && node.cluster.freshness().fresh {
+            check_serving(&node);
+        }
+        return;
+    };
+    if host.disputed_ms == 0 {
+        notes::reach("nodes disputed or outvoted");
+    }
+    host.disputed_ms += 1;
+    let holders = notes::with(|notes| notes.wrong_row.holders.clone());
+    let facts = || format!("nodes {holders:?} have had a wrong row; {problem}");
+    let may_be_outvoted = holders.contains(&node.id) || durability.were_majority(&holders);
+    let rule = "G9: a node reports a mismatch although all states are correct";
+    require(!holders.is_empty(), rule, &node, facts);
+    let rule = "G9: a correct node was disabled without a majority against it";
+    require(!node.is_disabled() || may_be_outvoted, rule, &node, facts);
+    let rule = "G9: a disputed node is fresh";
+    require(!node.cluster.freshness().fresh, rule, &node, facts);
+    let rule = "G9: a disputed node sends a snapshot";
+    require(
+        snapshot_reads == 0 || host.disputed_ms <= PENDING_READ_MAX_MS,
+        rule,
+        &node,
+        facts,
+    );
+}
+
+/// A process that loaded the wrong row must not serve, unless another node vouches for that row.
+pub(in crate::world) fn check_serving(node: &Node) {
+    let is_unconfirmed = node.has_loaded_wrong_row && is_wrong(node) && !has_spread();
+    let rule = "G9: a node serves a state that was wrong when it was loaded";
+    require(!is_unconfirmed, rule, node, || {
+        "no other node has had the row".to_owned()
+    });
+}
+
+/// Waits until the members that are in service agree, and intervenes where an operator would have
+/// to. Breaks if the row has reached so many nodes that no healthy majority remains.
+pub(in crate::world) fn resolve(hosts: &mut Hosts) -> Result<ControlFlow<()>, Violation> {
+    let holders = || notes::with(|notes| notes.wrong_row.holders.clone());
+    if holders().is_empty() {
+        return Ok(ControlFlow::Continue(()));
+    }
+    let until_ms = now_ms() + RECOVERY_MAX_MS;
+    while !is_resolved(hosts) && now_ms() < until_ms {
+        hosts.tick()?;
+    }
+    if has_spread() && !hosts.durability.has_majority_without(&holders()) {
+        notes::reach("wrong rows copied to half of the voters");
+        return Ok(ControlFlow::Break(()));
+    }
+    if !is_resolved(hosts) && is_waiting_for_snapshot(hosts) {
+        notes::reach("disputes resolved by the operator");
+        for host in &mut hosts.nodes {
+            host.kill();
+            if !holders().contains(&host.machine.host) {
+                host.start_process();
+            }
+        }
+    } else {
+        hosts.run_until("the majority disables the wrong node", 0, is_resolved)?;
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+pub(super) fn is_wrong(node: &Node) -> bool {
+    is_in(&node.cluster.view().read())
+}
+
+fn has_spread() -> bool {
+    notes::with(|notes| notes.wrong_row.holders.len() > 1)
+}
+
+fn is_resolved(hosts: &Hosts) -> bool {
+    let is_settled = |id| {
+        let node = hosts.nodes[id as usize - 1].serving();
+        node.is_some_and(|node| {
+            node.is_disabled() || !is_wrong(&node) && node.cluster.freshness().fresh
+        })
+    };
+    let leader = hosts.leader();
+    leader.is_some_and(|leader| {
+        leader
+            .cluster
+            .member_addresses()
+            .into_keys()
+            .all(is_settled)
+    })
+}
+
+/// Whether a member can't help to settle a dispute, because it needs a snapshot from the leader,
+/// whose state is disputed.
+fn is_waiting_for_snapshot(hosts: &Hosts) -> bool {
+    let disk = |id| &hosts.nodes[id as usize - 1].disk;
+    let leader = hosts
+        .leader()
+        .filter(|leader| leader.cluster.dispute().is_some());
+    leader.is_some_and(|leader| {
+        let purged = disk(u64::from(leader.id)).log_bounds().last_purged;
+        let mut members = leader.cluster.member_addresses().into_keys();
+        members.any(|id| purged.is_some_and(|entry| !disk(id).is_durable(entry)))
+    })
+}
+
+/// Tries the sessions until `corrupt` succeeds. Does nothing if the run already has a wrong row.
+fn inject(host: &NodeHost, counted_as: &'static str, corrupt: impl Fn(CallNumber) -> bool) -> bool {
+    if notes::with(|notes| notes.wrong_row.session.is_some()) {
+        return false;
+    }
+    let mut starts = notes::with(|notes| notes.starts.clone());
+    // The stored result of an idempotent write could contain a second copy of the attributes.
+    starts.retain(|(_, new)| new.retries.is_none());
+    let first = below(starts.len() as u64 + 1) as usize;
+    starts.rotate_left(first);
+    let Some((session, _)) = starts.into_iter().find(|(session, _)| corrupt(*session)) else {
+        return false;
+    };
+    tracing::info!(node = host.machine.host, session, "{counted_as}");
+    notes::reach(counted_as);
+    notes::with(|notes| {
+        notes.wrong_row.session = Some(session);
+        notes.wrong_row.holders.insert(host.machine.host);
+    });
+    true
+}
+
+/// Changes "login" to "mogin" if the row contains the session's attributes.
+fn flip_bit(row: &mut [u8], session: CallNumber) -> bool {
+    let marker = attributes(session).into_bytes();
+    let offset = row.windows(marker.len()).position(|bytes| bytes == marker);
+    offset.inspect(|offset| row[offset + 2] ^= 1).is_some()
+}

@@ -1,0 +1,114 @@
+//! Generates random policies, both for a new cluster and for changes during a run. Some limits are
+//! lower than an operator may set, so that a short run reaches them.
+
+use super::node::Node;
+use super::writes::{next_key, propose_other};
+use curfew_model::command::{Command, SetPolicy};
+use curfew_model::domain::{Alg, LimitMode, Policy, RefreshByExpiredJwt, Session, SessionLimit};
+use curfew_state::State;
+use simulated_machine::chance::{below, magnitude, one_in, pick, within};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The shortest TTL or idle timeout in any policy.
+pub(super) const LIFETIME_MIN_MS: u64 = 500;
+/// A lifetime that outlasts every run, and that every policy allows.
+pub(super) const LONG_LIFETIME_MS: u64 = 3_600_000;
+
+/// The bounds of all policies in one run. The history checker relies on them.
+#[derive(Clone, Debug)]
+pub(super) struct PolicyRanges {
+    pub(super) max_staleness_ms: RangeInclusive<u64>,
+    /// Whether a login may evict the user's older sessions.
+    pub(super) may_evict: bool,
+    /// Whether the default TTLs and idle timeout can elapse during the run.
+    pub(super) has_short_lifetimes: bool,
+}
+
+impl PolicyRanges {
+    pub(super) fn generate(least_staleness_ms: u64) -> Self {
+        let spread_ms = pick(&[0, 0, 1_000, 4_000]).expect("there are choices");
+        Self {
+            max_staleness_ms: least_staleness_ms..=least_staleness_ms + spread_ms,
+            may_evict: one_in(3),
+            has_short_lifetimes: one_in(6),
+        }
+    }
+
+    pub(super) fn any_policy(&self) -> Policy {
+        let long_ms = || magnitude(LONG_LIFETIME_MS..=720 * LONG_LIFETIME_MS);
+        let lifetime_ms = || match self.has_short_lifetimes {
+            true => magnitude(LIFETIME_MIN_MS..=30_000),
+            false => long_ms(),
+        };
+        let session_ttl_ms = lifetime_ms();
+        let limit = SessionLimit {
+            max: within(1..=4),
+            mode: match self.may_evict && !one_in(4) {
+                true => LimitMode::EvictOldest(()),
+                false => LimitMode::Refuse(()),
+            },
+        };
+        let defaults = Policy::default();
+        Policy {
+            session_ttl_ms,
+            session_ttl_max_ms: long_ms().max(session_ttl_ms),
+            idle_timeout_ms: one_in(2).then(lifetime_ms),
+            idle_timeout_max_ms: one_in(2).then(long_ms),
+            visitor_ttl_ms: lifetime_ms(),
+            jwt_ttl_seconds: magnitude(10..=300),
+            leeway_seconds: magnitude(1..=31) - 1,
+            max_staleness_ms: within(self.max_staleness_ms.clone()),
+            refresh_by_expired_jwt: match below(3) {
+                0 => RefreshByExpiredJwt::Off(()),
+                1 => RefreshByExpiredJwt::Within(one_in(2).then(|| within(1_000..=60_000))),
+                _ => RefreshByExpiredJwt::On(()),
+            },
+            tombstone_retention_ms: 60_000 + below(2) * below(30_000),
+            idempotency_retention_ms: within(600_000..=LONG_LIFETIME_MS),
+            sessions_max: if one_in(6) { within(30..=300) } else { 100_000 },
+            sessions_per_user: (self.may_evict || one_in(4)).then_some(limit),
+            visitors_max: magnitude(1..=16),
+            session_data_max_bytes: magnitude(64..=1 << 20),
+            data_total_max_bytes: magnitude(1 << 10..=1 << 30),
+            key_lead_ms: within(10_000..=20_000),
+            // RSA keys are slow to generate, and their encoded length doesn't depend on the seed.
+            jwt_alg: if one_in(4) {
+                Alg::EdDsa(())
+            } else {
+                Alg::Es256(())
+            },
+            // Only the session service and the actors use these.
+            key_rotation_ms: defaults.key_rotation_ms,
+            rotate_on_reauthentication: defaults.rotate_on_reauthentication,
+            acr: defaults.acr,
+        }
+    }
+}
+
+/// Proposes a random policy.
+pub(super) async fn change(node: Arc<Node>) {
+    let policy = node.plan.policies.any_policy();
+    let change = command(&node, &node.cluster.view().read(), policy);
+    propose_other(&node, change).await;
+}
+
+pub(super) fn command(node: &Node, state: &State, policy: Policy) -> Command {
+    Command::SetPolicy(SetPolicy {
+        expected_version: state.policy_in_force().version,
+        next: (policy.jwt_alg != state.policy().jwt_alg).then(|| next_key(node, policy.jwt_alg)),
+        policy,
+    })
+}
+
+/// When a session with default lifetimes must expire, according to the policy at its creation.
+/// Returns `None` if the node loaded its state later, and therefore doesn't know that policy.
+pub(super) fn default_deadline_ms(state: &State, session: &Session) -> Option<u64> {
+    let policy = state.policies_after(session.rev)?.next()?;
+    let ttl_ms = match session.user_id {
+        Some(_) => policy.session_ttl_ms,
+        None => policy.visitor_ttl_ms,
+    };
+    let idle_ms = policy.idle_timeout_ms.unwrap_or(LONG_LIFETIME_MS);
+    Some((session.started_at.0 + ttl_ms).min(session.last_seen_at.0 + idle_ms))
+}
