@@ -482,7 +482,9 @@ pub(crate) struct KnownMember {
 }
 
 pub(crate) fn known(local: &Local, id: NodeId) -> KnownMember {
-    let member = local.member(id);
+    // An uncommitted removal can still be overwritten, and the node can then become the leader.
+    let committed_member = || local.committed_membership()?.get_node(&id).cloned();
+    let member = local.member(id).or_else(committed_member);
     // A node id is retired shortly before the membership drops it.
     let retired = member.is_none() && local.view.read().retired(id).is_some();
     KnownMember {
