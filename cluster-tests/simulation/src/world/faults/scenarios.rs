@@ -13,7 +13,7 @@ use curfew_model::domain::Policy;
 use futures::future::join_all;
 use history_checker::Violation;
 use simulated_machine::chance::{magnitude, one_in, pick, within};
-use simulated_machine::network::Host;
+use simulated_machine::network::{self, Host};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,7 +112,15 @@ fn dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
         purge_log(hosts, stopped[0])?;
     }
     let id = leader_or_follower(hosts)?;
-    wrong_row::inject_in_memory(hosts.node(id));
+    if one_in(2) && wrong_row::inject_on_disk(hosts.node(id)) {
+        // Unresponsive voters delay the first comparison, and the node must not serve meanwhile.
+        network::with(|network| stopped.iter().for_each(|id| network.power_off(*id)));
+        hosts.node(id).kill();
+        hosts.node(id).start_process();
+        pass_time(hosts, 100)?;
+    } else {
+        wrong_row::inject_in_memory(hosts.node(id));
+    }
     wait_for_detection(hosts)?;
     pass_time(hosts, OBSERVATION_MS)?;
     for node in hosts.serving() {
