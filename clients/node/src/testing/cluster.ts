@@ -44,14 +44,14 @@ export class TestCluster {
   /** @internal It follows the fake timers of a test runner, and never jumps. */
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
 
-  /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters -- They let a wrapper implement only the last overload. */
+  /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars -- See `Client.start`. */
   /** Starts a session from options of type `any`. Their `rotation` field determines which credentials are present. */
-  login<Result extends TestLogin & RotatingTestLogin>(userId: string, options: TestLoginOptions & Untyped): Result;
+  login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & Untyped): TestLogin & Result;
   /** Starts a session with refresh token rotation. */
   login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): Result;
-  /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters */
   /** Starts a session, as if the user had logged in with another browser. */
-  login(userId: string, options?: TestLoginOptions): TestLogin;
+  login<_Result extends RotatingTestLogin>(userId: string, options?: TestLoginOptions): TestLogin;
+  /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
   login(userId: string, { factors = [], idToken, rotation, ...members }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
     if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
     const verified = factors.map((it) => (typeof it === "string" ? { method: it } : it));

@@ -22,6 +22,11 @@ const started: StartedSession = { session, session_token: "", session_jwt: "", j
 export const ended: SessionsEnded = { elapsed_ms: 0, index: 0, position: "", revoked: 0, stored_sessions: [report] };
 export const fakeClient: Pick<Client, "start" | "get"> = { start: () => Promise.resolve(started), get: () => Promise.resolve({ session }) };
 export const wrapper: Pick<TestCluster, "login"> = { login: (userId: string): TestLogin => cluster.login(userId) };
+export const inferredWrapper: typeof cluster.login = (userId, options) => cluster.login(userId, options);
+client.start = async (request) => {
+  await client.revoke({ user_id: request.user_id ?? "" });
+  return started;
+};
 
 export async function readSessionTokens(): Promise<string[]> {
   const { session_token } = await client.start(JSON.parse(json));
@@ -31,6 +36,7 @@ export async function readSessionTokens(): Promise<string[]> {
 
 // Written with rotation.
 
+export const inferredFake: Client["start"] = (request) => { throw new Error(String(request.rotation)); };
 export const isRotating = ({ rotation }: Session): boolean => rotation;
 export const hasUsers = ({ has_visible_users }: StoreReport): boolean => has_visible_users;
 
