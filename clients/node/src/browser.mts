@@ -123,6 +123,8 @@ export class BrowserSession {
       return this.#changeCookie(active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
     };
     await retry(() => this.#tabs.exclusively(async () => {
+      // Without a JWT, the backend can't tell that another origin has put a different user in the cookie.
+      if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request))) await this.#refresh(this.#state);
       // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
       let response = await send(this.#lastActive);
       if (response.status === 401 && this.#needsJwt(request)) response = await send(await this.#refresh(this.#state));

@@ -162,6 +162,30 @@ def logout_needs_only_the_refresh_token(shop: Shop) -> None:
 
 
 @row("sessions", "rotation")
+def logout_with_a_jwt_keeps_another_users_refresh_cookie(shop: Shop) -> None:
+    login = f"POST /rotation?action=login&user={shop.user}-other&mode=cookie"
+    response = Exchange(shop.application.port, login, {}, {}).response()
+    other = cookie(refresh_cookie(response).value)
+    device = Device(shop, "cookie")
+    invalid = device.jwt.rpartition(".")[0] + "." + response.json["jwt"].rpartition(".")[2]
+    expect_rejection(post(shop, "logout", {**bearer(invalid), **other}), "token_invalid")
+    for _ in range(2):  # The retry presents a revoked JWT.
+        assert not post(shop, "logout", {**bearer(device.jwt), **other}).expect(200).cookies
+        assert not shop.is_active(device.session_id)
+        post(shop, "refresh", other).expect(200)
+
+
+@row("sessions", "rotation")
+def logout_with_a_jwt_deletes_any_other_refresh_cookie(shop: Shop) -> None:
+    first, second = Device(shop, "cookie"), Device(shop, "cookie")
+    unknown = "cft_" + "A" * len(second.token.removeprefix("cft_"))
+    for token in (unknown, second.token):
+        response = post(shop, "logout", {**bearer(first.jwt), **cookie(token)}).expect(200)
+        assert refresh_cookie(response).attributes["max-age"] == "0"
+    assert not shop.is_active(first.session_id) and not shop.is_active(second.session_id)
+
+
+@row("sessions", "rotation")
 def logout_deletes_both_cookies(shop: Shop) -> None:
     for request in ("POST /logout", "POST /logout-everywhere"):
         device, plain = Device(shop, "cookie"), shop.start(shop.user + "-other")

@@ -1,8 +1,9 @@
 /** Revokes the sessions that a request presents, at logout and at login. */
-import type { RevokeRequest, StartRequest } from "../client/api.js";
+import type { RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
-import { RequestRefused } from "../errors.js";
+import { CurfewError, LoginRequired, RequestRefused } from "../errors.js";
 import type { Shown } from "./identity/identify.js";
+import { peekClaims } from "./identity/jwt.js";
 import { NEW_LOGIN } from "./identity/refusals.js";
 import type { Services } from "./services.js";
 
@@ -19,6 +20,35 @@ export async function endShown(services: Services, shown: readonly Shown[], reas
     if (!ended.has(key)) await services.client.revoke({ ...nameOf(one), reason });
     ended.add(key);
     noteEnd(services, one, reason === NEW_LOGIN ? "replaced" : "logout");
+  }
+}
+
+/** Revokes the refresh cookies' sessions at logout. Returns the tokens that it kept because their user isn't the JWT's. */
+export async function endRefreshCookies(services: Services, shown: readonly Shown[], refusal: CurfewError | null, tokens: readonly string[]): Promise<string[]> {
+  const jwt = shown.find(({ credential }) => credential.kind === "jwt");
+  const caller = jwt && peekClaims(jwt.credential.value)?.sub;
+  const kept: string[] = [];
+  for (const token of tokens) {
+    if (caller !== undefined && (await belongsToOtherUser(services, token, caller))) kept.push(token);
+    else await endShown(services, [asShown(token)], "logout");
+  }
+  // The logout now depends on the JWT alone, and an invalid one has revoked nothing.
+  if (kept.length > 0 && jwt?.state === "refused" && refusal !== null && !["session_revoked", "session_expired"].includes(refusal.code)) throw refusal;
+  return kept;
+}
+
+async function belongsToOtherUser({ client }: Services, session_token: string, userId: string): Promise<boolean> {
+  try {
+    const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token } } as const;
+    const session = await client.request<Pick<SessionShape, "status" | "user_id">>(call).catch(async (error: unknown) => {
+      if (!(error instanceof CurfewError && (error.status === 404 || error.code === "insufficient_scope"))) throw error;
+      // The node may lag, or the API key may lack `sessions:read`. Discarding the token's successor is safe.
+      return (await client.refresh({ refresh_token: session_token })).session;
+    });
+    return session.status === "active" && session.user_id !== userId;
+  } catch (error) {
+    if (error instanceof LoginRequired) return false;
+    throw error;
   }
 }
 

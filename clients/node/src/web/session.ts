@@ -9,7 +9,7 @@ import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
 import { type Device, deviceAttributes, endDevices, listDevices } from "./devices.js";
-import { asShown, endRetired, endShown, startInPlaceOf } from "./ending.js";
+import { asShown, endRefreshCookies, endRetired, endShown, startInPlaceOf } from "./ending.js";
 import type { Identity, Shown } from "./identity/identify.js";
 import { readJwt } from "./identity/jwt.js";
 import { keyOf } from "./identity/jwt-memory.js";
@@ -193,7 +193,10 @@ export class RequestSession {
     });
   }
 
-  /** Revokes every session that the request presents, and deletes the cookies. In body mode, pass the client's `refreshToken`. */
+  /**
+   * Revokes every session that the request presents, and deletes the cookies. If the request has a JWT, a different
+   * user's refresh cookie is left alone. In body mode, pass the client's `refreshToken`.
+   */
   logout(options: { refreshToken?: string | null | undefined } = {}): Promise<void> {
     return this.#do(() => {
       checkMembers("logout", options, ["refreshToken"]);
@@ -384,14 +387,15 @@ export class RequestSession {
     const { crossSite } = this.#services;
     const { found, retired, refresh } = this.#cookies;
     if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.isBeyondLax(this.#request))) throw new CrossSiteRequest();
-    await this.#unwatched(async () => {
+    const kept = await this.#unwatched(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
-      await endShown(this.#services, [...this.#shown, ...refresh.revocable.map(asShown)], "logout");
+      await endShown(this.#services, this.#shown, "logout");
       await endRetired(this.#services, retired, "logout");
+      return endRefreshCookies(this.#services, this.#shown, this.#refusal, refresh.revocable);
     });
     [this.#login, this.#refusal, this.#shown, this.#wasRead] = [null, null, [], true];
     this.#cookies.remove();
-    refresh.clear();
+    refresh.clear(kept);
     if (this.#isOpen) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 

@@ -78,6 +78,16 @@ for (const method of ["fetch", "jwt", "stepUp", "logout"] as const) {
   });
 }
 
+for (const method of ["stepUp", "logout"] as const) {
+  test(`${method} from a logged-out page is not sent with the next user's cookie`, async (context) => {
+    const { backend, tab } = await openTabs(context);
+    await tab.logout(`${SITE}/logout`);
+    backend.cookie = "bob";
+    await assert.rejects(tab[method](`${SITE}/action`), USER_CHANGED);
+    assert.deepEqual(backend.received, ["logout ada"]);
+  });
+}
+
 test("a step-up with a valid JWT is not sent with the next user's cookie", async (context) => {
   const { backend, tab, other } = await openTabs(context);
   await tab.jwt();

@@ -2,7 +2,7 @@
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
-import { Client, Unavailable } from "../../src/index.js";
+import { Client, CurfewError, Unavailable } from "../../src/index.js";
 import { type LoginOptions, type RequestSession, Sessions } from "../../src/web/index.js";
 import { Cluster, noNode } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
@@ -46,6 +46,34 @@ test("an outage returns 503 and keeps the cookie", async () => {
   }
   cluster.setAvailable(true);
   assert.equal((await call({ headers }, (session) => session.refresh())).status, 200);
+});
+
+for (const state of ["active", "expired", "revoked"]) {
+  for (const user of ["ada", "bob"]) {
+    test(`a logout with ada's ${state} JWT and ${user}'s cookie ends only her sessions`, async (context) => {
+      context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
+      const [ada, next] = [cluster.login("ada", { rotation: "cookie" }), cluster.login(user, { rotation: "cookie" })];
+      if (state === "expired") context.mock.timers.tick(900_000);
+      if (state === "revoked") cluster.revoke(ada);
+      const response = await call({ headers: { ...ada.headers, cookie: next.cookie } }, (session) => session.logout(), new Sessions());
+      assert.deepEqual([response.status, cluster.isLoggedIn("ada"), response.headers.has("set-cookie")], [200, false, user === "ada"]);
+      assert.equal((await call({ headers: { cookie: next.cookie } }, (session) => session.refresh())).ok, user === "bob");
+    });
+  }
+}
+
+test("a logout with an invalid JWT and another user's cookie fails", async () => {
+  const [ada, bob] = [cluster.login("ada", { rotation: "cookie" }), cluster.login("bob", { rotation: "cookie" })];
+  const authorization = ada.headers.authorization.replace(/[^.]+$/, bob.jwt.split(".")[2] ?? "");
+  const response = await call({ headers: { authorization, cookie: bob.cookie } }, (session) => session.logout());
+  assert.deepEqual([response.status, cluster.isLoggedIn(bob)], [401, true]);
+});
+
+test("a logout identifies the cookie's user without the sessions:read scope", async (context) => {
+  const [ada, bob] = [cluster.login("ada", { rotation: "cookie" }), cluster.login("bob", { rotation: "cookie" })];
+  context.mock.method(sessions.client, "request", () => Promise.reject(new CurfewError("no scope", { code: "insufficient_scope", status: 403 })), { times: 1 });
+  const response = await call({ headers: { ...ada.headers, cookie: bob.cookie } }, (session) => session.logout());
+  assert.deepEqual([response.status, cluster.isLoggedIn(ada), cluster.isLoggedIn(bob)], [200, false, true]);
 });
 
 test("a step-up delivers its token even if no node can issue the next JWT", async (context) => {

@@ -50,9 +50,10 @@ export class RefreshTokens {
     this.#change(this.#cookie.extend(this.#request, { name, token }, maxAgeOf(session)));
   }
 
-  clear(): void {
+  clear(keptTokens: readonly string[] = []): void {
     this.forBody = null;
-    for (const { name } of [...this.found, ...this.changes.values()]) this.#change(this.#cookie.remove(this.#request, name));
+    const found = this.found.filter(({ token }) => !keptTokens.includes(token));
+    for (const { name } of [...found, ...this.changes.values()]) this.#change(this.#cookie.remove(this.#request, name));
   }
 
   #change(cookie: Cookie): void {

@@ -125,6 +125,7 @@ class Web(WebSettings):
         await self._enter_by_cookie(state, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:
+            state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._enter_by_bearer(state, bearer, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)

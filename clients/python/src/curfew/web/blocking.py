@@ -57,6 +57,7 @@ class Session(Visitor):
     def logout(self, *, refresh_token: str | None = None) -> None:
         """Revokes every session that the request presents, and deletes the cookies.
 
+        If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
         run(self.steps.logout(refresh_token=refresh_token))

@@ -239,6 +239,23 @@ def session_id_in(jwt: str) -> str:
     return _session_in(jwt).session_id
 
 
+async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
+    """Whether the token has an active session whose user isn't the one that the unverified JWT names."""
+    try:
+        session = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token})
+    except CurfewError as error:
+        if isinstance(error, LoginRequired):
+            return False
+        if error.status != 404 and error.code != "insufficient_scope":
+            raise
+        # The node may lag, or the API key may lack `sessions:read`. Discarding the token's successor is safe.
+        try:
+            session = (await nodes.client.refresh(token))["session"]
+        except LoginRequired:
+            return False
+    return bool(session["status"] == "active" and session["user_id"] != _session_in(jwt).user_id)
+
+
 async def _is_over(nodes: Nodes, token: str, code: str) -> bool:
     """Whether the browser should forget a refused session token.
 

@@ -10,6 +10,8 @@ from .cookie import is_refresh_token
 from .cookie_ends import max_age_of
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from ..types import Session
     from .cookie import SessionCookie
     from .state import LoginState
@@ -43,11 +45,12 @@ class RefreshTokens:
         """Stores a token in the named cookie."""
         self._state.refresh_cookies[name] = self._cookie.set(self._state.request, token, max_age_of(session), name)
 
-    def clear(self) -> None:
+    def clear(self, kept_tokens: Container[str] = ()) -> None:
         """Deletes the cookies, and discards any token that the response would have delivered."""
         state = self._state
         state.refresh_token = None
-        state.refresh_cookies = {name: self._cookie.delete(state.request, name) for name in self.found.values()}
+        names = [name for token, name in self.found.items() if token not in kept_tokens]
+        state.refresh_cookies = {name: self._cookie.delete(state.request, name) for name in names}
 
 
 def read_refresh_token(value: object) -> str:

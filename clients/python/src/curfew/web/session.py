@@ -19,7 +19,7 @@ from .cookie import is_session_token
 from .cookie_ends import max_age_of
 from .cut import GRACE_SECONDS, end_response
 from .guard import Guard
-from .identity import REPLACED
+from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
 from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
 from .state import LoginState, StepUpNeeded, Visitor
@@ -172,14 +172,24 @@ class AsyncSession(Visitor):
         state.identity, state.by_cookie, state.end, state.has_issued_tokens = identity, False, None, True
 
     async def _revoke_refresh_cookies(self) -> None:
+        jwt = self.state.presented_jwt
+        kept = []
         for token in self._refresh_tokens.revocable:
-            await self._nodes.client.revoke(session_token=token, reason="logout")
-        self._refresh_tokens.clear()
+            if jwt is not None and await belongs_to_other_user(self._nodes, token, jwt):
+                kept.append(token)
+            else:
+                await self._nodes.client.revoke(session_token=token, reason="logout")
+        # The logout now depends on the JWT alone, and an invalid one revokes nothing.
+        refused = self.state.refused if self.state.bearer is None else None
+        if kept and refused is not None and refused.code not in ("session_revoked", "session_expired"):
+            raise refused
+        self._refresh_tokens.clear(kept)
 
     @Noted
     async def logout(self, *, refresh_token: str | None = None) -> None:
         """Revokes every session that the request presents, and deletes the cookies.
 
+        If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
         state, client = self.state, self._nodes.client

@@ -57,6 +57,8 @@ class LoginState:
     """Returns the header ``Set-Cookie`` if the session now ends later than its cookie."""
     bearer: str | None = field(default=None, repr=False)
     """The credential in ``Authorization``, if it is one of Curfew and its session may be active."""
+    presented_jwt: str | None = field(default=None, repr=False)
+    """The Curfew JWT in ``Authorization``, even if it was rejected."""
     deletions: list[str] = field(default_factory=list)
     """Further headers ``Set-Cookie``, for the other names under which the request has the cookie."""
     is_tidying: bool = False
