@@ -6,7 +6,7 @@ use super::super::directory::Directory;
 use super::super::disk;
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
-use super::super::health::{Health, Stats};
+use super::super::health::{Health, RESERVED_BYTES, Stats};
 use super::super::maintenance::free_bytes;
 use super::super::row::TablesMeta;
 use super::super::snapshots::SnapshotFile;
@@ -28,7 +28,7 @@ const COPY_LEAVES_BYTES: u64 = 32 << 20;
 /// A copy looks at the free space after each such step, and gives up at half of that reserve.
 const COPY_STEP_BYTES: usize = 1 << 20;
 /// A run leaves as much space as it takes, within these limits. So revocations keep their room in the log.
-const RUN_LEAVES_BYTES: (u64, u64) = (1 << 20, 64 << 20);
+const RUN_LEAVES_BYTES: (u64, u64) = (RESERVED_BYTES, 64 << 20);
 
 pub(crate) struct Rows {
     db: Database,
