@@ -386,6 +386,11 @@ impl CheckedCluster<'_> {
             };
             let finding = check.found(format!("Node {id} {what}"), effect);
             let finding = finding.in_short(format!("Node {id} needs attention"));
+            // The leader also reports the stalls of its followers.
+            let finding = match check {
+                Check::NodeBehind => finding.in_short("Replication is stalled"),
+                _ => finding,
+            };
             let same_secret = why.contains("cluster secret").then(|| {
                 "Restart the node that has a different secret, using the cluster secret of the other members.".to_owned()
             });

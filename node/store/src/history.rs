@@ -7,7 +7,7 @@
 use super::directory::Directory;
 use super::disk;
 use super::error::OpenError;
-use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_model::domain::{ClusterId, KnownDisk, LogIndex, NodeId, Starts, StoreUuid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -24,6 +24,9 @@ pub struct DiskHistory {
     /// Why the data contradicts that of the cluster, so that it must not be used any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contradiction: Option<String>,
+    /// The nodes whose state differs from this node's, each with the index of the first mismatch.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disputed_by: BTreeMap<NodeId, LogIndex>,
     /// The clusters that ended at an entry which no member could apply, and which this disk continues.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,

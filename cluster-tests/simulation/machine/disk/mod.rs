@@ -202,6 +202,7 @@ pub struct DiskHistory {
     pub starts: Starts,
     pub members: BTreeMap<NodeId, KnownDisk>,
     pub contradiction: Option<String>,
+    pub disputed_by: BTreeMap<NodeId, u64>,
     pub replaces: Vec<ClusterId>,
 }
 

@@ -87,13 +87,35 @@ fn disputed_leader_sends_no_snapshot() {
     });
     assert!(!has_logged("sending a snapshot"));
 
-    // The operator decides that node 2 is right.
+    // Restarting without the opponent must not let the wrong state spread.
+    wait_for("the dispute is durable", || {
+        history(&cluster, 1).contains("disputed_by").then_some(())
+    });
     cluster.kill(1);
     cluster.kill(2);
-    cluster.start(2);
-    cluster.fresh(&[2, 3]);
+    let withheld = || cluster.log(1).matches("node 1, is disputed").count();
+    let before = withheld();
     cluster.start(1);
-    assert_majority_wins(&cluster, &session);
+    is_refused(&cluster, 1, "differs from that of node 2");
+    wait_for("node 1 leads and withholds its snapshot", || {
+        (withheld() > before).then_some(())
+    });
+    assert!(!has_logged("sending a snapshot"));
+
+    // The operator decides that node 2 is right.
+    cluster.kill(1);
+    cluster.kill(3);
+    let config = cluster.config_file(2).to_string_lossy();
+    let data = cluster.data_dir(2).to_string_lossy();
+    let recover = ["recover", "quorum", "--yes", "--accept-resurrection"];
+    cluster.run_command(&[recover, ["--config", &config, "--data-dir", &data]].concat());
+    cluster.start(2);
+    cluster.fresh(&[2]);
+    assert!(
+        client
+            .authenticate(2, &session, ReadLevel::Strict)
+            .is_active()
+    );
 }
 
 fn cluster_with_session(scenario: &str) -> (TestCluster, StartedSession) {
@@ -153,6 +175,9 @@ fn assert_majority_wins(cluster: &TestCluster, session: &StartedSession) {
 }
 
 fn is_disabled(cluster: &TestCluster, node: u64) -> bool {
-    let history = fs::read_to_string(cluster.data_dir(node).join("history"));
-    history.expect("a history").contains("contradiction")
+    history(cluster, node).contains("contradiction")
+}
+
+fn history(cluster: &TestCluster, node: u64) -> String {
+    fs::read_to_string(cluster.data_dir(node).join("history")).expect("a history")
 }

@@ -118,8 +118,8 @@ pub(in crate::world) fn check_serving(node: &Node) {
     });
 }
 
-/// Waits until the members that are in service agree, and intervenes where an operator would have
-/// to. Breaks if the row has reached so many nodes that no healthy majority remains.
+/// Waits until the members that are in service agree. Breaks if an operator would have to recover the
+/// cluster, because no healthy majority remains or because it depends on a withheld snapshot.
 pub(in crate::world) fn resolve(hosts: &mut Hosts) -> Result<ControlFlow<()>, Violation> {
     let holders = || notes::with(|notes| notes.wrong_row.holders.clone());
     if holders().is_empty() {
@@ -134,16 +134,10 @@ pub(in crate::world) fn resolve(hosts: &mut Hosts) -> Result<ControlFlow<()>, Vi
         return Ok(ControlFlow::Break(()));
     }
     if !is_resolved(hosts) && is_waiting_for_snapshot(hosts) {
-        notes::reach("disputes resolved by the operator");
-        for host in &mut hosts.nodes {
-            host.kill();
-            if !holders().contains(&host.machine.host) {
-                host.start_process();
-            }
-        }
-    } else {
-        hosts.run_until("the majority disables the wrong node", 0, is_resolved)?;
+        notes::reach("disputes that need a recovery");
+        return Ok(ControlFlow::Break(()));
     }
+    hosts.run_until("the majority disables the wrong node", 0, is_resolved)?;
     Ok(ControlFlow::Continue(()))
 }
 

@@ -124,6 +124,7 @@ impl Cluster {
         tokio::spawn(timers::run(local.clone(), core.changes.leadership.clone()));
         tokio::spawn(keep_write_lease(local.clone(), core.writes.clone()));
         tokio::spawn(comparison::run(local.clone(), calls.clone()));
+        tokio::spawn(comparison::save_disputes(local.clone()));
         tokio::spawn(pings::run(local, calls));
         tokio::spawn(announce::run(core.changes.announcer.clone()));
         tokio::spawn(upkeep::record_when_due(core.clone()));

@@ -7,6 +7,7 @@ use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 
 /// The state digests that nodes had after the same log entry.
 pub(crate) type Digests = BTreeMap<NodeId, [u8; 32]>;
@@ -32,7 +33,7 @@ pub(crate) fn list_nodes<'a>(ids: impl Iterator<Item = &'a NodeId>) -> String {
     names.join(" and ")
 }
 
-/// What this process has learned by comparing its state with the voters' states.
+/// What this node has learned by comparing its state with the voters' states.
 #[derive(Default)]
 pub(crate) struct Dispute {
     /// The nodes that disagree, each with the index of its first mismatch. A node that becomes
@@ -41,9 +42,18 @@ pub(crate) struct Dispute {
     /// Whether there are opponents. Every request reads this, so it needs no lock.
     is_open: AtomicBool,
     was_confirmed: AtomicBool,
+    /// Notified when the opponents change.
+    pub(crate) changed: Notify,
 }
 
 impl Dispute {
+    /// Continues with the opponents that an earlier process saved.
+    pub(crate) fn resume(saved: BTreeMap<NodeId, LogIndex>) -> Self {
+        let dispute = Self::default();
+        dispute.update(|opponents| *opponents = saved);
+        dispute
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
@@ -77,8 +87,8 @@ impl Dispute {
         let index = opponents.values().min()?;
         Some(format!(
             "this node's state differs from that of {} after log entry {index}. It is stale until a \
-             majority of the voters decides which state is right. Start all voters, and keep every \
-             data directory. If the dispute continues, see \"Nodes disagree about the state\" in \
+             majority of the voters decides which state is right. Start any voters that are down, and \
+             keep every data directory. If the dispute continues, see \"Nodes disagree about the state\" in \
              docs/run/troubleshooting.md",
             list_nodes(opponents.keys())
         ))
@@ -86,7 +96,11 @@ impl Dispute {
 
     fn update(&self, change: impl FnOnce(&mut BTreeMap<NodeId, LogIndex>)) {
         let mut opponents = self.opponents();
+        let count_before = opponents.len();
         change(&mut opponents);
+        if opponents.len() != count_before {
+            self.changed.notify_one();
+        }
         let is_open = !opponents.is_empty();
         let was_open = self.is_open.swap(is_open, Ordering::AcqRel);
         drop(opponents);
@@ -97,7 +111,7 @@ impl Dispute {
         }
     }
 
-    fn opponents(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
+    pub(crate) fn opponents(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
         let opponents = self.opponents.lock();
         opponents.unwrap_or_else(PoisonError::into_inner)
     }

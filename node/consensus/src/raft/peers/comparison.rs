@@ -4,6 +4,7 @@
 use super::calls::Calls;
 use super::local::Local;
 use super::wire::{Answered, DigestRequest, PeerRequest};
+use crate::machine;
 use crate::raft::engine::dispute::{Digests, is_majority, list_nodes, majority_digest};
 use crate::raft::engine::state_machine::AppliedIndex;
 use curfew_model::codec::DIGEST_VOTE_LEVEL;
@@ -33,6 +34,23 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
             compare(&local, &calls).await;
         }
         sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Saves each change of the dispute. Otherwise, a disputed node that restarts without its opponents
+/// would copy its state to backups and to other members.
+pub(crate) async fn save_disputes(local: Arc<Local>) {
+    loop {
+        local.dispute.changed.notified().await;
+        let opponents = local.dispute.opponents().clone();
+        let file = local.store.history.clone();
+        let save = move || file.change(|history| history.disputed_by = opponents);
+        if let Ok(Err(error)) = machine::spawn_blocking(save).await {
+            let message = "the dispute could not be saved; don't restart this node";
+            local.warn_of_peer("", &error.to_string(), message);
+            sleep(INTERVAL).await;
+            local.dispute.changed.notify_one();
+        }
     }
 }
 

@@ -161,6 +161,7 @@ impl Local {
         Self {
             disks: Disks::new(store.history.clone()),
             open_writes: OpenWrites::new(),
+            dispute: Dispute::resume(store.history.read().disputed_by),
             contradiction: Contradiction::new(store.history.clone()),
             settings,
             store,
@@ -175,7 +176,6 @@ impl Local {
             snapshot_receivers: SnapshotReceivers::default(),
             stalls: Stalls::default(),
             retention_floor: AtomicU64::new(0),
-            dispute: Dispute::default(),
             known_peers: KnownPeers::default(),
             backoff: Backoff::default(),
             round_trips: RoundTrips::default(),

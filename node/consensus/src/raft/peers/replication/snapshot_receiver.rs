@@ -40,8 +40,15 @@ async fn download(
     link: &mut Link,
     offer: &SnapshotOffer,
 ) -> Result<SnapshotFile, WireError> {
-    check_space(local, offer, 0)?;
     let index = offer.meta.last.map_or(0, |last| last.index);
+    // The leader repeats its offer if it missed the result, and a second copy may not fit.
+    if let Some(installed) = local.store.snapshots.newest()
+        && installed.meta().last == offer.meta.last
+        && local.contradiction.applied() >= index
+    {
+        return Ok(installed);
+    }
+    check_space(local, offer, 0)?;
     let draft = local.store.snapshots.receive(&index.to_string());
     let mut draft = draft.map_err(rejection)?;
     // The sender decides when to retry. This timeout only removes the draft if the sender vanishes.
