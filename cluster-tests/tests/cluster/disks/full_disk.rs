@@ -145,6 +145,11 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     );
     assert_eq!(run("DEL sess:big"), RedisAnswer::Number(1));
     assert_eq!(client.revoke(1, &session).done("a revocation").count, 1);
+
+    // A shutdown requests a checkpoint, which would fit but must leave the reserve alone.
+    cluster.terminate(1);
+    let log = cluster.log(1);
+    assert!(log.contains("the changes stay in the log"), "{log}");
 }
 
 #[test]
