@@ -282,12 +282,14 @@ fn batch_length(writes: &[Submission]) -> usize {
 }
 
 async fn send_endings(
-    mut results: futures::stream::BoxStream<
+    results: futures::stream::BoxStream<
         'static,
         Result<WriteResult<Engine>, openraft::error::Fatal<Engine>>,
     >,
     batch: BatchReplies,
 ) {
+    // If Raft stops, the stream ends early, and would panic if it were polled again.
+    let mut results = results.fuse();
     for reply in batch.replies {
         let ending = match results.next().await {
             Some(Ok(Ok(written))) => ProposalResult::Done((written.response.0, written.response.1)),
