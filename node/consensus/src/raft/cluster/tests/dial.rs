@@ -1,9 +1,14 @@
 //! Tests of a node that connects to another member.
 
-use crate::raft::peers::handshake::dial_member;
+use crate::raft::cluster::backup::only_member;
+use crate::raft::engine::types::{from_entry, from_vote, log_id};
+use crate::raft::peers::handshake::{dial_member, known};
 use crate::raft::peers::wire::{ConnectionKind, WireError};
-use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode};
+use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode, wait_for};
+use curfew_model::command::{Command, RetireNode};
 use curfew_platform::clock::wait::{Deadline, sleep};
+use curfew_store::{LogEntry, LogPos, Payload, Vote};
+use openraft::raft::AppendEntriesRequest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -74,4 +79,66 @@ async fn removed_node_hears_so_during_the_pause_too() {
         matches!(in_the_pause, WireError::Removed(_)),
         "{in_the_pause}"
     );
+}
+
+/// The removal could still be overwritten, and the member could then become the leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_is_accepted_until_its_removal_is_committed() {
+    let leader = TestNode::alone(Plan::new(1)).await;
+    let observer = TestNode::joining(Plan::new(2), &leader).await;
+    let removed = TestNode::joining(Plan::new(3), &leader).await;
+    leader.add_learner(&observer).await;
+    leader.add_learner(&removed).await;
+    let retire = Command::RetireNode(RetireNode {
+        node_id: 3,
+        store_uuid: removed.cluster.local().store_uuid(),
+    });
+    leader.propose(retire).await.expect("a committed entry");
+    let local = observer.cluster.local();
+    wait_for("node 3 is retired", || {
+        local.view.read().retired(3).is_some()
+    })
+    .await;
+    leader.cluster.shutdown().await.expect("the leader stops");
+
+    // From here on, the test acts as a later leader.
+    let term = 1_000;
+    let append = async |prev: Option<LogPos>, entries, committed: Option<LogPos>| {
+        let request = AppendEntriesRequest {
+            vote: from_vote(Vote {
+                term,
+                node: 1,
+                committed: true,
+            }),
+            prev_log_id: prev.map(log_id),
+            entries,
+            leader_commit: committed.map(log_id),
+        };
+        let response = local.raft().unwrap().append_entries(request).await;
+        response.unwrap().expect("the append is accepted");
+    };
+    append(None, vec![], None).await;
+    let last = local.store.log.state().last.unwrap();
+    let at = LogPos {
+        term,
+        index: last.index + 1,
+    };
+    let remaining = leader.cluster.local();
+    let members = only_member(
+        1,
+        remaining.settings.advertised.clone(),
+        remaining.store_uuid(),
+    );
+    let payload = Payload::Membership(members);
+    append(
+        Some(last),
+        vec![from_entry(LogEntry { at, payload }).unwrap()],
+        None,
+    )
+    .await;
+    wait_for("the removal is in the log", || local.member(3).is_none()).await;
+    assert!(!known(local, 3).retired);
+
+    append(Some(at), vec![], Some(at)).await;
+    wait_for("node 3 is rejected", || known(local, 3).retired).await;
 }
