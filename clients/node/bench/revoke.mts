@@ -4,13 +4,13 @@
  *     npm run bench:revoke -- 100
  */
 import { Client } from "../src/index.js";
-import { Cluster, noNode } from "../test/support/cluster.js";
+import { Cluster, missingBinary } from "../test/support/cluster.js";
 import { Service } from "../test/support/service.js";
 
 const PROCESSES = Number(process.argv[2] ?? 100);
 const REVOCATIONS = 9;
 
-if (noNode !== false) throw new Error(noNode);
+if (missingBinary !== false) throw new Error(missingBinary);
 await using cluster = await Cluster.start();
 const client = new Client(cluster.settings);
 const services: Service[] = [];
@@ -21,16 +21,16 @@ const firstMs: number[] = [];
 const lastMs: number[] = [];
 for (let count = 0; count < REVOCATIONS; count++) {
   const { session, session_jwt } = await client.start({ user_id: "ada" });
-  await Promise.all(services.map((service) => service.ask(`watch ${session_jwt}`)));
+  await Promise.all(services.map((service) => service.request(`watch ${session_jwt}`)));
   await client.revoke({ session_id: session.session_id });
-  const acknowledged = process.hrtime.bigint();
-  const refused = await Promise.all(services.map(async (service) => Number(BigInt(await service.read()) - acknowledged) / 1e6));
-  firstMs.push(Math.min(...refused));
-  lastMs.push(Math.max(...refused));
+  const acknowledgedAt = process.hrtime.bigint();
+  const latenciesMs = await Promise.all(services.map(async (service) => Number(BigInt(await service.read()) - acknowledgedAt) / 1e6));
+  firstMs.push(Math.min(...latenciesMs));
+  lastMs.push(Math.max(...latenciesMs));
 }
 
 function median(values: readonly number[]): string {
-  return ([...values].sort((one, other) => one - other)[Math.floor(values.length / 2)] ?? Number.NaN).toFixed(1);
+  return ([...values].sort((a, b) => a - b)[Math.floor(values.length / 2)] ?? Number.NaN).toFixed(1);
 }
 
 console.log(`${PROCESSES} processes, ${REVOCATIONS} revocations, from the acknowledgement to the refusal:`);

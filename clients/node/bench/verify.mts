@@ -11,54 +11,54 @@ const ROUNDS = 9;
 const ROUND_MS = 250;
 const SESSIONS = 1_000;
 /** More than one core verifies in a round. */
-const NEW_MAX = 6_000;
+const NEW_JWTS_PER_ROUND = 6_000;
 
 const test = new TestVerifier();
 const keys = createLocalJWKSet(test.jwks);
 const options = { algorithms: ["ES256"], typ: "at+jwt", issuer: "https://id.example.com", audience: "curfew", currentDate: new Date(test.clock.wallMs) };
-let number = 0;
+let counter = 0;
 
 /** Each request brings its JWT in new bytes, so its text is new each time. */
-function received(jwts: readonly Buffer[]): string {
-  return jwts[number++ % jwts.length]?.toString("latin1") ?? "";
+function nextJwt(jwts: readonly Buffer[]): string {
+  return jwts[counter++ % jwts.length]?.toString("latin1") ?? "";
 }
 
 function sign(count: number): Buffer[] {
-  return Array.from({ length: count }, () => Buffer.from(test.sign(sessionId("a"), { jti: String(number++), role: "admin" })));
+  return Array.from({ length: count }, () => Buffer.from(test.sign(sessionId("a"), { jti: String(counter++), role: "admin" })));
 }
 
-function processorMs(): number {
+function cpuTimeMs(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1000;
 }
 
 /** Verifies for a while, and returns the rate in a second. */
 async function measure(verify: () => unknown): Promise<number> {
-  const begun = processorMs();
+  const startMs = cpuTimeMs();
   let count = 0;
-  while (processorMs() - begun < ROUND_MS) {
-    for (let more = 0; more < 20; more++) {
+  while (cpuTimeMs() - startMs < ROUND_MS) {
+    for (let index = 0; index < 20; index++) {
       const result = verify();
       // Waiting for a result that is already there would take longer than the verification.
       if (result instanceof Promise) await result;
     }
     count += 20;
   }
-  return (count * 1000) / (processorMs() - begun);
+  return (count * 1000) / (cpuTimeMs() - startMs);
 }
 
 function median(values: readonly number[]): number {
-  return [...values].sort((one, other) => one - other)[Math.floor(values.length / 2)] ?? Number.NaN;
+  return [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)] ?? Number.NaN;
 }
 
 const seen = sign(SESSIONS);
 const rates = { seen: [] as number[], new: [] as number[], jose: [] as number[] };
 for (let round = 0; round <= ROUNDS; round++) {
-  const fresh = sign(NEW_MAX).values();
+  const fresh = sign(NEW_JWTS_PER_ROUND).values();
   const results = {
-    jose: await measure(() => jwtVerify(received(seen), keys, options)),
+    jose: await measure(() => jwtVerify(nextJwt(seen), keys, options)),
     new: await measure(() => test.core.verify(fresh.next().value?.toString("latin1") ?? "")),
-    seen: await measure(() => test.core.verify(received(seen))),
+    seen: await measure(() => test.core.verify(nextJwt(seen))),
   };
   // The first round warms up.
   if (round > 0) for (const name of ["jose", "new", "seen"] as const) rates[name].push(results[name]);

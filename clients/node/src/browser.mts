@@ -48,7 +48,7 @@ export class UserChangedError extends Error {
   }
 }
 
-interface Active {
+interface ActiveState {
   readonly kind: "active";
   readonly jwt: string;
   readonly userId: string;
@@ -56,7 +56,7 @@ interface Active {
   readonly refreshAtMs: number;
 }
 
-type State = Active | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
+type State = ActiveState | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
 /** The user that the page was last notified of: `null` if nobody is logged in, and `undefined` until that is known. */
 type Caller = string | null | undefined;
 type Input = string | URL | Request;
@@ -70,9 +70,9 @@ export class BrowserSession {
   #state: State = { kind: "unknown" };
   #caller: Caller;
   /** Outlives a failed refresh, because only the JWT identifies the session if the browser blocked the cookie. */
-  #lastActive: Active | null = null;
+  #lastActive: ActiveState | null = null;
   #reportedSessionId: string | null = null;
-  #refreshing: Promise<Active | null> | null = null;
+  #refreshing: Promise<ActiveState | null> | null = null;
 
   constructor(options: BrowserSessionOptions) {
     if (!("isSecureContext" in globalThis) || !("locks" in navigator)) throw new TypeError("BrowserSession requires a browser with Web Locks; serve the page over HTTPS or from localhost");
@@ -100,13 +100,13 @@ export class BrowserSession {
   /** Posts to your login route, which must return `{ "jwt": "..." }` on success. The request is never retried. */
   async login(input: Input, init?: RequestInit): Promise<Response> {
     const request = postWithCookies(input, init);
-    return this.#tabs.exclusively(() => this.#changeCookie(request, (response) => readActive(response.clone())), request.signal);
+    return this.#tabs.withLock(() => this.#changeCookie(request, (response) => readActiveState(response.clone())), request.signal);
   }
 
   /** Posts to a route that calls `addFactor`. Afterward, every tab uses a JWT that includes the new factor. */
   async stepUp(input: Input, init?: RequestInit): Promise<Response> {
     const caller = this.#caller;
-    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.exclusively(() => {
+    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.withLock(() => {
       checkCaller(caller, this.#caller);
       return this.#changeCookie(request, () => ({ kind: "unknown" }));
     }, request.signal));
@@ -116,13 +116,13 @@ export class BrowserSession {
   async logout(input: Input, init?: RequestInit): Promise<void> {
     const request = postWithCookies(input, init);
     const caller = this.#caller;
-    const send = (active: Active | null): Promise<Response> => {
+    const send = (active: ActiveState | null): Promise<Response> => {
       // A page that appears logged out may still revoke its last session.
       checkCaller(caller, caller === null ? this.#caller : active?.userId);
       const copy = request.clone();
       return this.#changeCookie(active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
     };
-    await retry(() => this.#tabs.exclusively(async () => {
+    await retry(() => this.#tabs.withLock(async () => {
       // Without a JWT, the backend can't tell that another origin has put a different user in the cookie.
       if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request))) await this.#refresh(this.#state);
       // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
@@ -150,18 +150,18 @@ export class BrowserSession {
     return second?.sessionId === first.sessionId ? send(withJwt(request, second)) : response;
   }
 
-  async #current(): Promise<Active | null> {
+  async #current(): Promise<ActiveState | null> {
     const state = this.#state;
     if (state.kind === "active" && Date.now() < state.refreshAtMs) return state;
-    this.#refreshing ??= retry(() => this.#tabs.exclusively(() => this.#refresh(state))).finally(() => (this.#refreshing = null));
+    this.#refreshing ??= retry(() => this.#tabs.withLock(() => this.#refresh(state))).finally(() => (this.#refreshing = null));
     return this.#refreshing;
   }
 
   /** Refreshes the JWT, unless another tab replaced the outdated state while this one waited for the lock. */
-  async #refresh(outdated: State): Promise<Active | null> {
+  async #refresh(outdated: State): Promise<ActiveState | null> {
     if (this.#state === outdated || this.#state.kind === "unknown") {
       const response = await fetchWithTimeout(this.#refreshRequest);
-      await this.#tabs.publish(response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActive(response));
+      await this.#tabs.publish(response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActiveState(response));
     }
     return this.#state.kind === "active" ? this.#state : null;
   }
@@ -226,7 +226,7 @@ class Tabs {
     });
   }
 
-  exclusively<Result>(action: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
+  withLock<Result>(action: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     const timeout = AbortSignal.timeout(LOCK_TIMEOUT_MS);
     return navigator.locks.request(this.#name, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }, async () => {
       // The lock can arrive before its previous holder's message. A round trip through the channel flushes that message.
@@ -249,7 +249,7 @@ function postWithCookies(input: Input, init?: RequestInit): Request {
   return new Request(input, { method: "POST", ...init, credentials: "include" });
 }
 
-function withJwt(request: Request, { jwt }: Active): Request {
+function withJwt(request: Request, { jwt }: ActiveState): Request {
   request.headers.set("authorization", `Bearer ${jwt}`);
   return request;
 }
@@ -261,7 +261,7 @@ function isJwtRejected({ method }: Request, { status, headers, redirected }: Res
   return SAFE_METHODS.includes(method) ? isInvalidToken !== false : isInvalidToken === true && !redirected;
 }
 
-async function readActive(response: Response): Promise<Active> {
+async function readActiveState(response: Response): Promise<ActiveState> {
   const { ok, status } = response;
   if (!ok) throw new SessionRequestError(`the refresh route returned status ${status}`, status);
   try {

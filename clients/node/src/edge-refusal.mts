@@ -2,4 +2,4 @@
 // @ts-expect-error -- No such module exists.
 import advice from "Curfew needs the Node.js runtime. Rename middleware.js to proxy.js, and remove runtime = edge from your routes";
 
-export const refusal = (): unknown => advice;
+export const unsupported = (): unknown => advice;

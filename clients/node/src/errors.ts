@@ -37,8 +37,8 @@ export class CurfewError extends Error {
    */
   get statusCode(): number {
     if (this instanceof Unavailable) return 503;
-    const isOwnMistake = this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
-    return isOwnMistake ? 500 : this.status;
+    const isApplicationError = this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
+    return isApplicationError ? 500 : this.status;
   }
 
   /** Some error handlers write the status into the error. */

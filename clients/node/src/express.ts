@@ -8,10 +8,10 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { CurfewError, SettingsError } from "./errors.js";
-import { report } from "./problem.js";
+import { reportProblem } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type ExpressApp, noteGuard, refuseUnreachableGuards } from "./web/express-routes.js";
-import { type GuardOptions, makeGuard, refuseAsGuardOfNest } from "./web/guard.js";
+import { type ExpressApp, registerGuard, assertGuardsReachable } from "./web/express-routes.js";
+import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import { send } from "./web/handlers/handle-node.js";
 import type { Forwarded } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
@@ -45,16 +45,16 @@ export function curfew(settings?: WebSettings): Middleware & { readonly sessions
 /** @internal */
 export function makeMiddleware(sessions: Sessions): Middleware & { readonly sessions: Sessions } {
   const middleware: Middleware = (request: ExpressRequest & { curfew?: RequestSession }, response, next) => {
-    if (request.app !== undefined) refuseUnreachableGuards(request.app);
+    if (request.app !== undefined) assertGuardsReachable(request.app);
     if (request.curfew !== undefined) {
       next();
       return;
     }
-    const open = (session: RequestSession): void => {
+    const onSession = (session: RequestSession): void => {
       Object.assign(request, { curfew: session });
       next();
     };
-    sessions.handle(request, response, open, forwarded(request)).catch(next);
+    sessions.handle(request, response, onSession, readForwarded(request)).catch(next);
   };
   return Object.assign(middleware, { sessions });
 }
@@ -63,15 +63,15 @@ export function makeMiddleware(sessions: Sessions): Middleware & { readonly sess
 export function requireLogin(options: RequireLoginOptions = {}): Middleware {
   const guard = makeGuard(options);
   const middleware: Middleware = (request, response, next) => {
-    const refusal = guard(sessionOf(request), request.headers.accept);
-    if (refusal === null) next();
-    else send(response, refusal);
+    const rejection = guard(sessionOf(request), request.headers.accept);
+    if (rejection === null) next();
+    else send(response, rejection);
   };
-  noteGuard(middleware);
-  refuseAsGuardOfNest(middleware);
+  registerGuard(middleware);
+  preventUseAsNestGuard(middleware);
   return middleware;
 }
-refuseAsGuardOfNest(requireLogin);
+preventUseAsNestGuard(requireLogin);
 
 /**
  * Serves a page where users can list and log out their devices. Mount it on a path: `app.use("/devices", devices())`.
@@ -83,14 +83,14 @@ export function devices(options?: DevicesOptions): Middleware {
         send(response, page);
       },
       (error: unknown) => {
-        refuse(error, response, next);
+        handleError(error, response, next);
       },
     );
   };
 }
 
-function refuse(error: unknown, response: ServerResponse, next: Next): void {
-  if (error instanceof CurfewError && !response.headersSent) send(response, report(error));
+function handleError(error: unknown, response: ServerResponse, next: Next): void {
+  if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
   else next(error);
 }
 
@@ -107,9 +107,9 @@ interface ExpressRequest extends IncomingMessage {
 }
 
 /** What Express knows of `X-Forwarded-*` by its setting `trust proxy`. Its `host` has no port in Express 4. */
-function forwarded(request: ExpressRequest): Forwarded {
-  const trusts = request.app?.get?.("trust proxy fn");
-  const isTrusted = trusts?.(request.socket.remoteAddress, 0) === true;
+function readForwarded(request: ExpressRequest): Forwarded {
+  const isTrustedProxy = request.app?.get?.("trust proxy fn");
+  const isTrusted = isTrustedProxy?.(request.socket.remoteAddress, 0) === true;
   const host = isTrusted ? request.headers["x-forwarded-host"] : undefined;
   return { secure: request.secure, ip: request.ip, host: typeof host === "string" ? host.split(",")[0]?.trim() : undefined };
 }

@@ -9,10 +9,10 @@
 import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
 import { subscribe } from "./builtins.js";
 import { CurfewError, SettingsError } from "./errors.js";
-import { type Answer, forUser, report } from "./problem.js";
+import { type Answer, toUserError, reportProblem } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type GuardOptions, makeGuard, refuseAsGuardOfNest } from "./web/guard.js";
-import { attach } from "./web/handlers/handle-node.js";
+import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { attachSession } from "./web/handlers/handle-node.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -34,7 +34,7 @@ export type RequireLoginOptions = GuardOptions;
 export type Hook = (request: FastifyRequest, reply: FastifyReply, done: (error?: Error) => void) => void;
 
 /** The options that Fastify takes for each plug-in. */
-const OPTIONS_OF_FASTIFY = ["prefix", "logLevel", "logSerializers"];
+const FASTIFY_OPTIONS = ["prefix", "logLevel", "logSerializers"];
 
 /** The options of a route whose hooks run before the handler, and get the arguments that a guard takes. */
 const GUARD_HOOKS = ["onRequest", "preValidation", "preHandler"];
@@ -44,7 +44,7 @@ const checkedApps = new WeakSet<FastifyInstance>();
 /** The plug-in that sets `request.curfew`. */
 export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
   try {
-    addHooks(app, new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !OPTIONS_OF_FASTIFY.includes(name)))));
+    addHooks(app, new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)))));
   } catch (error) {
     // Fastify does not catch the errors of a plug-in with a callback.
     done(error as Error);
@@ -57,22 +57,22 @@ export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) =
 export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   app.decorate("curfew", sessions);
   app.decorateRequest("curfew", null as unknown as RequestSession);
-  app.addHook("onClose", (_, closed) => {
+  app.addHook("onClose", (_, done) => {
     sessions.close();
-    closed();
+    done();
   });
   checkRoutes(app);
   app.addHook("onRequest", (request, reply, next) => {
     // The request of `injectWS` has no socket, which the getters of Fastify need.
-    const facts = "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
-    sessions.open(request.raw, facts, { hasBegun: () => reply.raw.headersSent }).then(
+    const forwarded = "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
+    sessions.open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent }).then(
       (session) => {
         request.curfew = session;
-        attach(request.raw, reply.raw, session);
+        attachSession(request.raw, reply.raw, session);
         next();
       },
       (error: unknown) => {
-        if (error instanceof CurfewError) send(reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }), report(error));
+        if (error instanceof CurfewError) send(reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }), reportProblem(error));
         else next(error as Error);
       },
     );
@@ -90,16 +90,16 @@ function checkRoutes(app: FastifyInstance): void {
   checkedApps.add(app);
   const routes: RouteOptions[] = [];
   app.addHook("onRoute", (route) => void routes.push(route));
-  app.addHook("onReady", (ready) => {
-    ready(routes.splice(0).map(findMisplacedGuard).find((error) => error !== undefined));
+  app.addHook("onReady", (done) => {
+    done(routes.splice(0).map(findMisplacedGuard).find((error) => error !== undefined));
   });
 }
 
 /** Fastify ignores an unknown option and hooks inside another option, and runs some hooks after the handler. */
 function findMisplacedGuard(route: RouteOptions): SettingsError | undefined {
-  const reached = hooksOf(route);
-  const isUnreached = (hook: unknown): boolean => guards.has(hook as object) && !reached.includes(hook);
-  const misplaced = Object.entries(route).find(([, value]) => [value, hooksOf(value)].flat().some(isUnreached));
+  const effectiveHooks = hooksOf(route);
+  const isIneffectiveGuard = (hook: unknown): boolean => guards.has(hook as object) && !effectiveHooks.includes(hook);
+  const misplaced = Object.entries(route).find(([, value]) => [value, hooksOf(value)].flat().some(isIneffectiveGuard));
   return misplaced && new SettingsError(`requireLogin does not guard ${route.url} in the option ${misplaced[0]}; pass it as preHandler`);
 }
 
@@ -115,16 +115,16 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {
     // `onSend` passes the payload in the place of `done`, and would run again for the refusal.
-    if (reply.sent || typeof done !== "function") throw forUser(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
-    const refusal = guard(request.curfew, request.headers.accept);
-    if (refusal === null) done();
-    else send(reply, refusal);
+    if (reply.sent || typeof done !== "function") throw toUserError(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
+    const rejection = guard(request.curfew, request.headers.accept);
+    if (rejection === null) done();
+    else send(reply, rejection);
   };
   guards.add(hook);
-  refuseAsGuardOfNest(hook);
+  preventUseAsNestGuard(hook);
   return hook;
 }
-refuseAsGuardOfNest(requireLogin);
+preventUseAsNestGuard(requireLogin);
 
 /** The page on which users see their devices and log them out: `app.register(devices, { path: "/devices" })`. */
 export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
@@ -134,15 +134,15 @@ export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> =
     handler: (request, reply) =>
       devicesPage(request.curfew, request.raw, options).then(
         (page) => send(reply, page),
-        (error: unknown) => refuse(error, reply),
+        (error: unknown) => handleError(error, reply),
       ),
   });
   done();
 };
 
-function refuse(error: unknown, reply: FastifyReply): FastifyReply {
+function handleError(error: unknown, reply: FastifyReply): FastifyReply {
   if (!(error instanceof CurfewError)) throw error;
-  return send(reply, report(error));
+  return send(reply, reportProblem(error));
 }
 
 function send(reply: FastifyReply, { status, headers, body }: Answer): FastifyReply {

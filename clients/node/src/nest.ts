@@ -14,8 +14,8 @@ import { APP_FILTER, ApplicationConfig, HttpAdapterHost, ModulesContainer } from
 import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
-import { type Answer, extensionsOf, report } from "./problem.js";
-import { type GuardOptions, makeGuard, refuseAsGuardOfNest } from "./web/guard.js";
+import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
+import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -76,14 +76,14 @@ Inject(HttpAdapterHost)(CurfewModule, undefined, 0);
 Inject(Sessions)(CurfewModule, undefined, 1);
 
 /** An `HttpException`, so that a filter of the application that catches all errors knows its status. */
-class GuardRefusal extends HttpException {
+class GuardRejection extends HttpException {
   readonly answer: Answer;
   readonly extensions: object;
 
   constructor(answer: Answer) {
     super(JSON.parse(answer.body || "{}") as object, answer.status);
     this.answer = answer;
-    this.extensions = extensionsOf(answer.headers.location === undefined ? answer.status : 401);
+    this.extensions = graphqlExtensions(answer.headers.location === undefined ? answer.status : 401);
   }
 }
 
@@ -96,14 +96,14 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
   return {
     canActivate: (context) => {
       const request = requestOf(context);
-      const refusal = guard(sessionOf(request), request.headers.accept);
-      if (refusal === null) return true;
-      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), refusal);
-      throw new GuardRefusal(refusal);
+      const rejection = guard(sessionOf(request), request.headers.accept);
+      if (rejection === null) return true;
+      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), rejection);
+      throw new GuardRejection(rejection);
     },
   };
 }
-refuseAsGuardOfNest(requireLogin);
+preventUseAsNestGuard(requireLogin);
 
 /** Passes the {@link RequestSession} to a parameter of a handler. */
 export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));
@@ -145,7 +145,7 @@ function makeCacheCheck(modules: ModulesContainer, config: ApplicationConfig): O
 /** This is only a warning, because the plain class is correct for pages that are the same for all users. */
 function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfig): void {
   const classes = [...modules.values()].flatMap(({ injectables, providers }) => [...injectables.values(), ...providers.values()]);
-  const names = [...classes.map(({ metatype }) => metatype?.name), ...config.getGlobalInterceptors().map((it) => it.constructor.name)];
+  const names = [...classes.map(({ metatype }) => metatype?.name), ...config.getGlobalInterceptors().map((interceptor) => interceptor.constructor.name)];
   if (names.includes("CacheInterceptor")) {
     process.emitWarning("CacheInterceptor serves one user's page to other users; use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages");
   }
@@ -153,7 +153,7 @@ function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfi
 
 /** Converts Curfew errors to problem document responses. */
 export class CurfewFilter implements ExceptionFilter {
-  catch(error: CurfewError | GuardRefusal, host: ArgumentsHost): void {
+  catch(error: CurfewError | GuardRejection, host: ArgumentsHost): void {
     if (host.getType() !== "http") throw error;
     const response = host.switchToHttp().getResponse<NestResponse>();
     const raw = response.raw ?? response;
@@ -161,12 +161,12 @@ export class CurfewFilter implements ExceptionFilter {
       raw.destroy();
       return;
     }
-    const answer = error instanceof GuardRefusal ? error.answer : report(error);
+    const answer = error instanceof GuardRejection ? error.answer : reportProblem(error);
     setHeaders(response, answer);
     response.status(answer.status).send(answer.body);
   }
 }
-Catch(CurfewError, GuardRefusal)(CurfewFilter);
+Catch(CurfewError, GuardRejection)(CurfewFilter);
 
 function setHeaders(response: NestResponse, { headers }: Answer): void {
   for (const [name, value] of Object.entries(headers)) response.header(name, value);

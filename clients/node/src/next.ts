@@ -48,13 +48,13 @@ export function curfew(): Promise<RequestSession> {
 }
 
 async function openSession(): Promise<RequestSession> {
-  const [all, store] = await Promise.all([headers(), cookies()]);
+  const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
   // After an action has logged in, the header still has the old cookie.
-  const present = store.getAll().map(({ name, value }) => `${name}=${value}`);
-  const header = (name: string): string | null => (name === "cookie" ? [...present, all.get(name) ?? ""].join("; ") : all.get(name));
+  const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
+  const header = (name: string): string | null => (name === "cookie" ? [...currentCookies, requestHeaders.get(name) ?? ""].join("; ") : requestHeaders.get(name));
   // Next.js does not tell the method here. Browsers send `Origin` with each POST.
-  const method = all.has("origin") ? "POST" : "GET";
-  const request: WebRequest = { method, header, ...forwarded(all) };
+  const method = requestHeaders.has("origin") ? "POST" : "GET";
+  const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
   const session = await sessions().openFacts(request, {
     hasBegun: () => false,
     setCookie: (cookie) => {
@@ -62,8 +62,8 @@ async function openSession(): Promise<RequestSession> {
     },
   });
   // A browser sends no body with a GET, and each action has one. A cache stores no response to a POST.
-  const hasBody = Number(all.get("content-length")) > 0 || all.has("transfer-encoding");
-  if (!hasBody && !sessions().isInFetch) guardPlainRoute(store, session);
+  const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
+  if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   after(() => {
     session.close();
   });
@@ -85,7 +85,7 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
           throw error;
         }
       },
-      forwarded(request.headers),
+      readForwarded(request.headers),
     );
 }
 
@@ -100,13 +100,13 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
       request,
       (session) => {
         // The router of Next.js fetches pages with any `Accept`.
-        const refusal = guard(session, "text/html");
+        const rejection = guard(session, "text/html");
         // This header takes the place of the page's own, which lets a CDN keep a static page for a year.
-        if (refusal === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
-        const { status, headers, body } = refusal;
+        if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
+        const { status, headers, body } = rejection;
         return headers.location === undefined ? new Response(body, { status, headers }) : NextResponse.redirect(new URL(headers.location, request.url), status);
       },
-      forwarded(request.headers),
+      readForwarded(request.headers),
     );
 }
 
@@ -120,7 +120,7 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
 }
 
 /** Without `route`, only a cookie reaches the response of a route handler. nginx stores no response that sets one. */
-function guardPlainRoute(store: Awaited<ReturnType<typeof cookies>>, session: RequestSession): void {
+function preventRouteCaching(store: Awaited<ReturnType<typeof cookies>>, session: RequestSession): void {
   if (!session.hasUser) return;
   try {
     store.set({ name: "curfew-private", value: "", maxAge: 0 });
@@ -135,11 +135,11 @@ function guardPlainRoute(store: Awaited<ReturnType<typeof cookies>>, session: Re
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */
-function forwarded(all: Pick<Headers, "get">): Pick<WebRequest, "secure" | "host" | "ip"> {
+function readForwarded(requestHeaders: Pick<Headers, "get">): Pick<WebRequest, "secure" | "host" | "ip"> {
   return {
-    secure: all.get("x-forwarded-proto")?.split(",")[0] === "https",
-    host: all.get("x-forwarded-host") ?? all.get("host") ?? "",
-    ip: all.get("x-real-ip") ?? all.get("x-forwarded-for")?.split(",")[0]?.trim() ?? null,
+    secure: requestHeaders.get("x-forwarded-proto")?.split(",")[0] === "https",
+    host: requestHeaders.get("x-forwarded-host") ?? requestHeaders.get("host") ?? "",
+    ip: requestHeaders.get("x-real-ip") ?? requestHeaders.get("x-forwarded-for")?.split(",")[0]?.trim() ?? null,
   };
 }
 

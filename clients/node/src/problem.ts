@@ -21,7 +21,7 @@ export class CrossSiteRequest extends CurfewError {
 }
 
 /** A guard refuses a login that is too weak or too old. The challenge names what the guard asks for. */
-export class StepUpRefusal extends StepUpRequired {
+export class StepUpChallenge extends StepUpRequired {
   readonly parameters: Readonly<Record<string, string>>;
 
   constructor(message: string, acr: string | undefined, maxAgeSeconds: number | undefined) {
@@ -35,30 +35,30 @@ export class StepUpRefusal extends StepUpRequired {
 
 /** @hidden Internal. The response to a request that has failed with this error: a problem document (RFC 9457). */
 export function problem(error: CurfewError): Answer {
-  const known = translate(error);
-  const document = { title: http.STATUS_CODES[known.status] ?? "Error", status: known.status, code: known.code, detail: known.message };
+  const publicError = sanitize(error);
+  const document = { title: http.STATUS_CODES[publicError.status] ?? "Error", status: publicError.status, code: publicError.code, detail: publicError.message };
   return {
-    status: known.status,
-    headers: { "content-type": "application/problem+json", ...headersOf(known) },
+    status: publicError.status,
+    headers: { "content-type": "application/problem+json", ...errorHeaders(publicError) },
     body: JSON.stringify(document),
   };
 }
 
 /** As `problem`. A mistake of the server also appears in its log. */
-export function report(error: CurfewError): Answer {
-  return problem(forUser(error));
+export function reportProblem(error: CurfewError): Answer {
+  return problem(toUserError(error));
 }
 
 const logged = new WeakSet<CurfewError>();
 
 /** Prepares an error for the error handler of a framework. An API key that a node refuses must not become a 401 of the user. */
-export function forUser(error: CurfewError): CurfewError {
-  const known = translate(error);
-  if (known.status === 500 && !logged.has(known)) {
-    logged.add(known);
+export function toUserError(error: CurfewError): CurfewError {
+  const publicError = sanitize(error);
+  if (publicError.status === 500 && !logged.has(publicError)) {
+    logged.add(publicError);
     process.emitWarning(error.cause instanceof CurfewError ? error.cause : error);
   }
-  return withResponse(known);
+  return withHttpProperties(publicError);
 }
 
 /** Express responds with the `status` of an error, which is that of the node. This header has the middleware send 500 in its place. */
@@ -67,28 +67,28 @@ export const NODE_STATUS_HEADER = "curfew-node-status";
 const GRAPHQL_CODES: Readonly<Record<number, string>> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 503: "SERVICE_UNAVAILABLE" };
 
 /** GraphQL servers pass on the member `extensions` of an error. */
-export function extensionsOf(status: number): { code?: string } {
+export function graphqlExtensions(status: number): { code?: string } {
   const code = GRAPHQL_CODES[status];
   return code === undefined ? {} : { code };
 }
 
 /** Express, Koa and Fastify respond with the member `headers` of an error, Hono with `getResponse`. Koa's CORS middleware writes to it. */
-export function withResponse(error: CurfewError): CurfewError {
+export function withHttpProperties(error: CurfewError): CurfewError {
   if ("headers" in error) return error;
   const getResponse = (): Response => {
-    const { status, headers, body } = report(error);
+    const { status, headers, body } = reportProblem(error);
     return new Response(body, { status, headers });
   };
-  const mark = error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
+  const statusOverride = error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
   return Object.defineProperties(error, {
-    headers: { value: { ...headersOf(error), ...mark }, writable: true, configurable: true },
-    extensions: { value: extensionsOf(error.statusCode), writable: true, configurable: true },
+    headers: { value: { ...errorHeaders(error), ...statusOverride }, writable: true, configurable: true },
+    extensions: { value: graphqlExtensions(error.statusCode), writable: true, configurable: true },
     getResponse: { value: getResponse, writable: true, configurable: true },
   });
 }
 
 /** The headers that a response with this error must have. */
-export function headersOf(error: CurfewError): Record<string, string> {
+export function errorHeaders(error: CurfewError): Record<string, string> {
   return {
     "cache-control": "no-store",
     ...(error.statusCode === 503 ? { "retry-after": String(Math.max(1, Math.ceil(error.retryAfter ?? 1))) } : {}),
@@ -96,7 +96,7 @@ export function headersOf(error: CurfewError): Record<string, string> {
   };
 }
 
-function translate(error: CurfewError): CurfewError {
+function sanitize(error: CurfewError): CurfewError {
   if (error.statusCode === error.status && !(error instanceof SettingsError)) return error;
   if (error instanceof Unavailable) {
     return new Unavailable(error.message, { code: error.code, status: 503, retryAfter: error.retryAfter, cause: error });
@@ -110,7 +110,7 @@ function challenge(error: CurfewError): string {
   const parameters = {
     error: error instanceof StepUpRequired ? "insufficient_user_authentication" : "invalid_token",
     error_description: error.code,
-    ...(error instanceof StepUpRefusal ? error.parameters : {}),
+    ...(error instanceof StepUpChallenge ? error.parameters : {}),
   };
   return `Bearer ${Object.entries(parameters).map(([name, value]) => `${name}="${value}"`).join(", ")}`;
 }

@@ -1,6 +1,6 @@
 import { readFileSync } from "./builtins.js";
 import { ApiKeyRefused, SettingsError } from "./errors.js";
-import { noteRealUse, standIn } from "./stand-in.js";
+import { markRealClusterUsed, activeFakeCluster } from "./stand-in.js";
 
 /**
  * The settings shared by the client, the verifier, and the web integrations. Each has a default, and most can be set in
@@ -42,45 +42,45 @@ const DEFAULT_NODE = "http://127.0.0.1:7400";
 const NODES_MAX = 64;
 
 /** With those of the web part, so that one object can serve all classes. */
-const NAMES = [
+const SETTING_NAMES = [
   ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca"],
   ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths"],
 ];
-const checked = new WeakSet<Settings>();
+const validatedSettings = new WeakSet<Settings>();
 
 /** Applies the environment and the defaults. Throws an error that says what to correct. */
 export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
-  checkShape(settings);
-  const isReal = standIn() === null;
+  validateTypes(settings);
+  const usesRealCluster = activeFakeCluster() === null;
   const resolved = {
-    nodes: readNodes(settings.nodes ?? clean(env.CURFEW_URL)),
-    apiKey: isReal ? readApiKey(settings.apiKey, env) : "",
+    nodes: readNodes(settings.nodes ?? normalize(env.CURFEW_URL)),
+    apiKey: usesRealCluster ? readApiKey(settings.apiKey, env) : "",
     issuers: readIssuers(settings.issuer) ?? readIssuers(env.CURFEW_ISSUER) ?? [],
-    audience: clean(settings.audience) ?? clean(env.CURFEW_AUDIENCE) ?? "curfew",
+    audience: normalize(settings.audience) ?? normalize(env.CURFEW_AUDIENCE) ?? "curfew",
     leewaySeconds: readNumber("leewaySeconds", settings.leewaySeconds ?? 5, 0, 10),
     timeoutMs: readNumber("timeoutMs", settings.timeoutMs ?? 10_000, 1, 86_400_000),
-    ca: isReal ? readCa(settings.ca, env) : null,
+    ca: usesRealCluster ? readCa(settings.ca, env) : null,
   };
-  if (isReal) noteRealUse();
+  if (usesRealCluster) markRealClusterUsed();
   return resolved;
 }
 
 /** A caller in JavaScript may pass anything. */
-function checkShape(settings: unknown): void {
+function validateTypes(settings: unknown): void {
   if (typeof settings !== "object" || settings === null || "headers" in settings) {
     throw new SettingsError("the settings must be an object; as middleware, write `curfew()` with its parentheses");
   }
-  if (checked.has(settings)) return;
+  if (validatedSettings.has(settings)) return;
   for (const [name, value] of Object.entries(settings)) {
-    const texts: unknown[] = ["nodes", "issuer"].includes(name) ? [value].flat() : ["apiKey", "audience"].includes(name) ? [value] : [];
-    if (texts.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a string`);
-    if (!NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; the valid settings are ${NAMES.join(", ")}`);
+    const strings: unknown[] = ["nodes", "issuer"].includes(name) ? [value].flat() : ["apiKey", "audience"].includes(name) ? [value] : [];
+    if (strings.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a string`);
+    if (!SETTING_NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; the valid settings are ${SETTING_NAMES.join(", ")}`);
   }
-  checked.add(settings);
+  validatedSettings.add(settings);
 }
 
 /** Removes what editors and shells add to a value: a byte-order mark, white space and quotes around it. */
-function clean(value: string | undefined): string | undefined {
+function normalize(value: string | undefined): string | undefined {
   const text = value?.replace(/^\uFEFF/, "").trim();
   const unquoted = text?.replace(/^(["'])(.*)\1$/s, "$2").trim();
   return unquoted === "" ? undefined : unquoted;
@@ -88,15 +88,15 @@ function clean(value: string | undefined): string | undefined {
 
 /** Returns `undefined` if the setting is unset or blank. */
 export function readIssuers(setting: Settings["issuer"]): string[] | undefined {
-  const entries = typeof setting === "string" ? clean(setting)?.split(",") : setting;
-  const issuers = entries?.map((entry) => clean(entry)?.replace(/^["']|["']$/g, "") ?? "").filter(Boolean);
+  const entries = typeof setting === "string" ? normalize(setting)?.split(",") : setting;
+  const issuers = entries?.map((entry) => normalize(entry)?.replace(/^["']|["']$/g, "") ?? "").filter(Boolean);
   if (issuers?.length === 0) throw new SettingsError("the list of issuers is empty; specify at least one, or remove the setting");
   return issuers;
 }
 
 function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {
-  const texts = typeof setting === "string" ? (clean(setting) ?? "").split(/[\s,]+/) : setting;
-  const urls = texts.flatMap((text) => clean(text) ?? []).map(readNode);
+  const addresses = typeof setting === "string" ? (normalize(setting) ?? "").split(/[\s,]+/) : setting;
+  const urls = addresses.flatMap((text) => normalize(text) ?? []).map(readNode);
   if (urls.length === 0) throw new SettingsError(`nodes is empty; specify an address, such as ${DEFAULT_NODE}`);
   if (urls.length > NODES_MAX) throw new SettingsError(`${urls.length} nodes are too many; specify at most ${NODES_MAX}`);
   return urls;
@@ -118,7 +118,7 @@ function readNode(text: string): URL {
 }
 
 function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string {
-  const key = clean(setting) ?? clean(env.CURFEW_API_KEY) ?? readFile("CURFEW_KEY_FILE", env);
+  const key = normalize(setting) ?? normalize(env.CURFEW_API_KEY) ?? readFile("CURFEW_KEY_FILE", env);
   if (key === undefined) {
     const isTest = [env.JEST_WORKER_ID, env.VITEST, env.NODE_TEST_CONTEXT].some(Boolean) || env.NODE_ENV === "test";
     const message =
@@ -134,12 +134,12 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
 }
 
 function readFile(variable: string, env: NodeJS.ProcessEnv): string | undefined {
-  const path = clean(env[variable]);
+  const path = normalize(env[variable]);
   if (path === undefined) return undefined;
   try {
     const content = readFileSync(path);
     // PowerShell writes UTF-16.
-    return clean(content.toString(content[0] === 0xff && content[1] === 0xfe ? "utf16le" : "utf8"));
+    return normalize(content.toString(content[0] === 0xff && content[1] === 0xfe ? "utf16le" : "utf8"));
   } catch (cause) {
     const reason = (cause as NodeJS.ErrnoException).code ?? "unknown error";
     throw new SettingsError(`cannot read the file in ${variable}, ${path}: ${reason}`);
@@ -152,9 +152,9 @@ function readNumber(name: string, value: number, min: number, max: number): numb
 }
 
 function readCa(ca: string | Uint8Array | undefined, env: NodeJS.ProcessEnv): string | null {
-  if (ca === undefined && clean(env.CURFEW_CA_FILE) === undefined) return null;
+  if (ca === undefined && normalize(env.CURFEW_CA_FILE) === undefined) return null;
   const text = ca instanceof Uint8Array || Buffer.isBuffer(ca) ? Buffer.from(ca).toString("utf8") : ca;
-  const pem = text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? clean(text) : undefined;
+  const pem = text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? normalize(text) : undefined;
   if (pem?.includes("-----BEGIN CERTIFICATE-----") === true) return pem;
   if (ca === undefined) throw new SettingsError("the file in CURFEW_CA_FILE contains no PEM certificate");
   throw new SettingsError("`ca` must be the contents of a PEM certificate, not a file path");

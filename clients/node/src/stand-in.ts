@@ -5,10 +5,10 @@
 import type { HttpResponse } from "./http/http.js";
 import type { Clock } from "./verifier/clock.js";
 import type { Core } from "./verifier/core.js";
-import type { News } from "./verifier/feed/tracker.js";
+import type { FeedListener } from "./verifier/feed/tracker.js";
 
 /** A call of the HTTP API. */
-export interface StandInCall {
+export interface FakeRequest {
   readonly method: string;
   readonly path: string;
   /** JSON. */
@@ -17,38 +17,38 @@ export interface StandInCall {
 }
 
 /** A verifier, as the stand-in feeds it. */
-export interface FedVerifier {
+export interface VerifierHandle {
   readonly core: Core;
-  readonly watches: News;
+  readonly watches: FeedListener;
   readonly issuers: readonly string[];
   readonly audience: string;
-  readonly changed: () => void;
+  readonly onChange: () => void;
 }
 
-export interface StandIn {
+export interface FakeCluster {
   readonly clock: Clock;
-  respond(call: StandInCall): HttpResponse;
+  respond(call: FakeRequest): HttpResponse;
   /** Feeds the verifier until the signal aborts. */
-  addVerifier(verifier: FedVerifier, signal: AbortSignal): void;
+  addVerifier(verifier: VerifierHandle, signal: AbortSignal): void;
   addCookieName(name: string): void;
 }
 
-interface Slot {
-  standIn?: StandIn;
+interface GlobalState {
+  standIn?: FakeCluster;
   wasRealUsed?: true;
   /** How many nodes of `startNode` are not stopped yet. */
   realNodes?: number;
 }
 
 /** Global, because bundlers and `jest.resetModules` load this module more than once. */
-export const slot = ((globalThis as unknown as Record<symbol, Slot | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
+export const globalState = ((globalThis as unknown as Record<symbol, GlobalState | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
 
 /** The stand-in for a client or a verifier that is made now. */
-export function standIn(): StandIn | null {
-  return (slot.realNodes ?? 0) > 0 ? null : (slot.standIn ?? null);
+export function activeFakeCluster(): FakeCluster | null {
+  return (globalState.realNodes ?? 0) > 0 ? null : (globalState.standIn ?? null);
 }
 
 /** After this, it is too late for a stand-in: a verifier may follow a real cluster. */
-export function noteRealUse(): void {
-  slot.wasRealUsed = true;
+export function markRealClusterUsed(): void {
+  globalState.wasRealUsed = true;
 }

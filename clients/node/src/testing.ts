@@ -10,7 +10,7 @@
  * @module
  */
 import { SettingsError } from "./errors.js";
-import { slot } from "./stand-in.js";
+import { globalState } from "./stand-in.js";
 import { TestCluster } from "./testing/cluster.js";
 
 export type { RotatingTestLogin, TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";
@@ -19,13 +19,13 @@ export { startNode, type NodeOptions, type RunningNode } from "./testing/node.js
 if (process.env.NODE_ENV === "production") {
   throw new SettingsError("curfew/testing can log in any user, so it does not run with NODE_ENV=production; import it only in tests");
 }
-if (slot.wasRealUsed === true && slot.standIn === undefined) {
+if (globalState.wasRealUsed === true && globalState.standIn === undefined) {
   throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
 }
 
 // After `jest.resetModules`, the fake is an instance of an earlier copy of the class.
-const shared = slot as { standIn?: TestCluster };
+const shared = globalState as { standIn?: TestCluster };
 
 /** The fake cluster that every `curfew()`, `Sessions`, `Client`, and `Verifier` in this test uses. */
 export const cluster: TestCluster = shared.standIn ?? new TestCluster();
-slot.standIn = cluster;
+globalState.standIn = cluster;

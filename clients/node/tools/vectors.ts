@@ -9,8 +9,8 @@ import { join, resolve } from "node:path";
 import { Refused } from "../src/errors.js";
 import type { Clock } from "../src/verifier/clock.js";
 import { Core } from "../src/verifier/core.js";
-import { readKeys } from "../src/verifier/tokens/keys.js";
-import { writePosition } from "../src/verifier/feed/messages.js";
+import { parseJwks } from "../src/verifier/tokens/keys.js";
+import { formatPosition } from "../src/verifier/feed/messages.js";
 import { Tracker } from "../src/verifier/feed/tracker.js";
 
 interface Step {
@@ -37,20 +37,20 @@ export interface Scenario {
 }
 
 /** A verifier that runs through one scenario. */
-class Run {
+class ScenarioRunner {
   readonly #scenario: Scenario;
-  readonly #pieceBytes: number;
+  readonly #chunkSize: number;
   readonly #clock = { bootUs: 0, wallMs: 0 };
   readonly #core: Core;
   readonly #tracker: Tracker;
   /** Whether the stream could not be read. Then the rest of it does not count. */
   #isBroken = false;
 
-  constructor(scenario: Scenario, pieceBytes: number) {
+  constructor(scenario: Scenario, chunkSize: number) {
     const { issuer, audience, leeway_seconds } = scenario.settings;
-    const clock: Clock = { bootUs: () => this.#clock.bootUs, wallMs: () => this.#clock.wallMs, slept: () => [0, 0] };
+    const clock: Clock = { bootUs: () => this.#clock.bootUs, wallMs: () => this.#clock.wallMs, suspendedMs: () => [0, 0] };
     this.#scenario = scenario;
-    this.#pieceBytes = pieceBytes;
+    this.#chunkSize = chunkSize;
     this.#core = new Core({ issuers: [issuer], audience, leewayMs: leeway_seconds * 1000 }, clock);
     this.#tracker = new Tracker(this.#core);
   }
@@ -59,9 +59,9 @@ class Run {
   step(step: Step): void {
     [this.#clock.bootUs, this.#clock.wallMs] = [step.boot_us, step.wall_ms];
     const now = this.#core.clock.read();
-    if (step.ask !== undefined) this.#tracker.asked(step.ask);
-    else if (step.list !== undefined) this.#mayFail(() => this.#tracker.list(Buffer.from(step.list ?? "")));
-    else if (step.ack !== undefined) this.#mayFail(() => this.#tracker.acknowledged(Buffer.from(step.ack ?? "")));
+    if (step.ask !== undefined) this.#tracker.registerNonce(step.ask);
+    else if (step.list !== undefined) this.#ignoreInvalidResponse(() => this.#tracker.handleListPage(Buffer.from(step.list ?? "")));
+    else if (step.ack !== undefined) this.#ignoreInvalidResponse(() => this.#tracker.handleAckResponse(Buffer.from(step.ack ?? "")));
     else if (step.jwks !== undefined) this.#fetchKeys(step.jwks);
     else if (step.opened !== undefined) {
       this.#tracker.reset();
@@ -70,35 +70,35 @@ class Run {
     else if (step.verify !== undefined) expect("the verdict", this.#verdict(step.verify.jwt), step.verify.verdict);
     else if (step.position !== undefined) {
       const { position } = this.#tracker;
-      expect("the position", position && writePosition(position), step.position);
+      expect("the position", position && formatPosition(position), step.position);
     } else if (step.remembered !== undefined) {
       this.#core.sweep(now);
-      expect("what is remembered", this.#core.memory.size, step.remembered);
+      expect("what is remembered", this.#core.revocations.size, step.remembered);
     } else throw new Error("the step has no member that this runner knows");
   }
 
   /** A response that cannot be used changes nothing. The steps after it show that. */
-  #mayFail(act: () => unknown): void {
+  #ignoreInvalidResponse(action: () => unknown): void {
     try {
-      act();
+      action();
     } catch (error) {
       if (!(error instanceof Error) || error.constructor === TypeError) throw error;
     }
   }
 
   #fetchKeys(name: string): void {
-    this.#core.keyRequests.begun();
-    this.#mayFail(() => {
-      this.#core.setKeys(readKeys(Buffer.from(this.#scenario.jwks[name] ?? "")));
+    this.#core.keyFetch.beginFetch();
+    this.#ignoreInvalidResponse(() => {
+      this.#core.setKeys(parseJwks(Buffer.from(this.#scenario.jwks[name] ?? "")));
     });
   }
 
   #read(bytes: Buffer, due: string[] | undefined): void {
-    const before = { isBroken: this.#isBroken, needsList: this.#tracker.needsList, ackDue: this.#tracker.ackDue };
+    const before = { isBroken: this.#isBroken, needsList: this.#tracker.needsList, ackDue: this.#tracker.ackUrgency };
     const isDue = { keys: false };
-    for (let at = 0; at < bytes.length && !this.#isBroken; at += this.#pieceBytes) {
+    for (let offset = 0; offset < bytes.length && !this.#isBroken; offset += this.#chunkSize) {
       try {
-        isDue.keys = this.#tracker.read(bytes.subarray(at, at + this.#pieceBytes)).keys || isDue.keys;
+        isDue.keys = this.#tracker.read(bytes.subarray(offset, offset + this.#chunkSize)).keysChanged || isDue.keys;
       } catch {
         this.#isBroken = true;
       }
@@ -110,15 +110,15 @@ class Run {
     expect("whether to leave the stream", this.#isBroken, due.includes("reconnect"));
     expect("whether to fetch the keys", isDue.keys, due.includes("keys"));
     if (due.includes("resync") || !before.needsList) expect("whether to fetch the list", this.#tracker.needsList, due.includes("resync"));
-    const confirm = due.find((what) => what.startsWith("confirm "));
+    const confirm = due.find((action) => action.startsWith("confirm "));
     if (confirm !== undefined) this.#confirm(Number(confirm.slice(8)));
-    else if (before.ackDue !== "now") expect("whether to acknowledge at once", this.#tracker.ackDue === "now", false);
+    else if (before.ackDue !== "now") expect("whether to acknowledge at once", this.#tracker.ackUrgency === "now", false);
   }
 
   #confirm(index: number): void {
-    expect("how urgent an acknowledgement is", this.#tracker.ackDue, "now");
-    const acknowledged = this.#tracker.acknowledge()?.index ?? -1;
-    this.#tracker.acknowledged(null);
+    expect("how urgent an acknowledgement is", this.#tracker.ackUrgency, "now");
+    const acknowledged = this.#tracker.beginAck()?.index ?? -1;
+    this.#tracker.handleAckResponse(null);
     expect("whether the acknowledged index suffices", acknowledged >= index, true);
   }
 
@@ -133,19 +133,19 @@ class Run {
   }
 }
 
-function expect(what: string, is: unknown, should: unknown): void {
-  if (is !== should) throw new Error(`${what} is ${String(is)}, and should be ${String(should)}`);
+function expect(description: string, actual: unknown, expected: unknown): void {
+  if (actual !== expected) throw new Error(`${description} is ${String(actual)}, and should be ${String(expected)}`);
 }
 
 /** Runs a scenario. Returns a description of the failure, or `null` if it passes. */
 export function runScenario(scenario: Scenario): string | null {
-  for (const pieceBytes of [Infinity, 1]) {
-    const run = new Run(scenario, pieceBytes);
+  for (const chunkSize of [Infinity, 1]) {
+    const runner = new ScenarioRunner(scenario, chunkSize);
     for (const [number, step] of scenario.steps.entries()) {
       try {
-        run.step(step);
+        runner.step(step);
       } catch (error) {
-        return `step ${number}${pieceBytes === 1 ? " (byte by byte)" : ""}: ${error instanceof Error ? error.message : String(error)}`;
+        return `step ${number}${chunkSize === 1 ? " (byte by byte)" : ""}: ${error instanceof Error ? error.message : String(error)}`;
       }
     }
   }
@@ -167,8 +167,8 @@ if (require.main === module) {
     process.exitCode = 2;
   }
   for (const scenario of scenarios) {
-    const wrong = runScenario(scenario);
-    console.log(wrong === null ? `passed ${scenario.name}` : `FAILED ${scenario.name} ${wrong}`);
-    if (wrong !== null) process.exitCode = 1;
+    const failure = runScenario(scenario);
+    console.log(failure === null ? `passed ${scenario.name}` : `FAILED ${scenario.name} ${failure}`);
+    if (failure !== null) process.exitCode = 1;
   }
 }

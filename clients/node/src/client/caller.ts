@@ -2,19 +2,19 @@
 import { randomUUID, sleep } from "../builtins.js";
 import { LoginRequired, Unavailable, type CurfewError } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
-import { withResponse } from "../problem.js";
+import { withHttpProperties } from "../problem.js";
 import type { ResolvedSettings } from "../settings.js";
-import { standIn } from "../stand-in.js";
-import { readAnswer, type Trouble } from "./answer.js";
+import { activeFakeCluster } from "../stand-in.js";
+import { parseResponse, type Failure } from "./answer.js";
 import { NodeList } from "./node-list.js";
 
 /** How long one try at one node may take, in milliseconds. */
-const TRY_MAX_MS = 3_000;
+const ATTEMPT_TIMEOUT_MS = 3_000;
 /** With many nodes, an equal share would be too short for a healthy one. */
-const SHARES_MAX = 5;
-const PAUSE_MS = { min: 50, max: 1_000 };
+const MAX_TIMEOUT_SHARES = 5;
+const BACKOFF_MS = { min: 50, max: 1_000 };
 /** The code of an error if no response came. */
-const NO_ANSWER = "no_answer";
+const NO_RESPONSE_CODE = "no_answer";
 const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 
 /** A call of the HTTP API. */
@@ -34,11 +34,11 @@ export interface Call {
   readonly timeoutMs?: number | undefined;
 }
 
-export class NodeCaller {
+export class FailoverTransport {
   readonly #settings: ResolvedSettings;
   readonly #http: HttpClient;
   readonly #nodes: NodeList;
-  readonly #standIn = standIn();
+  readonly #fakeCluster = activeFakeCluster();
 
   constructor(settings: ResolvedSettings) {
     this.#settings = settings;
@@ -54,52 +54,52 @@ export class NodeCaller {
   async call(call: Call): Promise<unknown> {
     const deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
     const request = { headers: this.#headers(call), body: call.body && JSON.stringify(call.body) };
-    const inMemory = this.#standIn?.respond({ ...call, body: request.body });
-    if (inMemory !== undefined) {
-      const answer = readAnswer(inMemory);
-      if ("error" in answer) throw withResponse(answer.error);
-      return answer.value;
+    const fakeResponse = this.#fakeCluster?.respond({ ...call, body: request.body });
+    if (fakeResponse !== undefined) {
+      const result = parseResponse(fakeResponse);
+      if ("error" in result) throw withHttpProperties(result.error);
+      return result.value;
     }
     let firstReason: string | undefined;
     for (let round = 0; ; round++) {
       const errors: CurfewError[] = [];
-      const nodes = this.#nodes.inOrder;
+      const nodes = this.#nodes.byPreference;
       for (const [index, node] of nodes.entries()) {
-        const leftMs = deadline - performance.now();
-        if (leftMs <= 0) break;
-        const answer = await this.#try(node, call, request, shareOf(leftMs, nodes.length - index, call));
-        if (typeof answer === "string") {
-          firstReason ??= answer;
+        const remainingMs = deadline - performance.now();
+        if (remainingMs <= 0) break;
+        const result = await this.#attempt(node, call, request, attemptTimeoutMs(remainingMs, nodes.length - index, call));
+        if (typeof result === "string") {
+          firstReason ??= result;
           // The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
-          errors.push(unavailable(answer === firstReason ? answer : `${answer}; on the first attempt: ${firstReason}`));
+          errors.push(unavailable(result === firstReason ? result : `${result}; on the first attempt: ${firstReason}`));
           continue;
         }
-        if ("value" in answer) return answer.value;
-        if (!answer.mayPass) throw withResponse(answer.error);
-        errors.push(answer.error);
+        if ("value" in result) return result.value;
+        if (!result.isRetryable) throw withHttpProperties(result.error);
+        errors.push(result.error);
       }
-      const pauseMs = pauseAfter(errors, round);
-      const last = errors.at(-1) ?? unavailable("the timeout expired");
-      if (performance.now() + pauseMs >= deadline) throw withResponse(last);
-      await sleep(pauseMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
+      const delayMs = retryDelayMs(errors, round);
+      const lastError = errors.at(-1) ?? unavailable("the timeout expired");
+      if (performance.now() + delayMs >= deadline) throw withHttpProperties(lastError);
+      await sleep(delayMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
     }
   }
 
   /** Returns the response, or a string that explains why there was none. */
-  async #try(node: URL, call: Call, request: { headers: Record<string, string>; body: string | undefined }, timeoutMs: number): Promise<{ readonly value: unknown } | Trouble | string> {
+  async #attempt(node: URL, call: Call, request: { headers: Record<string, string>; body: string | undefined }, timeoutMs: number): Promise<{ readonly value: unknown } | Failure | string> {
     const { method, path, signal } = call;
     const { position } = this.#nodes;
     const headers = call.isWrite || position === null ? request.headers : { ...request.headers, "curfew-position": position };
     try {
       const response = await this.#http.send({ node, path, method, headers, body: request.body, timeoutMs, signal }, RESPONSE_MAX_BYTES);
-      const answer = readAnswer(response);
-      if ("error" in answer && answer.error.code === "position_ahead") this.#nodes.forgetPosition();
-      else if ("error" in answer && answer.mayPass) this.#nodes.failed(node);
-      else this.#nodes.answered(node, response.headers["curfew-position"]?.toString() ?? null);
-      return answer;
+      const result = parseResponse(response);
+      if ("error" in result && result.error.code === "position_ahead") this.#nodes.clearPosition();
+      else if ("error" in result && result.isRetryable) this.#nodes.recordFailure(node);
+      else this.#nodes.recordSuccess(node, response.headers["curfew-position"]?.toString() ?? null);
+      return result;
     } catch (error) {
       if (!(error instanceof NodeError)) throw error;
-      this.#nodes.failed(node);
+      this.#nodes.recordFailure(node);
       return error.message;
     }
   }
@@ -118,17 +118,17 @@ export class NodeCaller {
 }
 
 /** The time for one try. It leaves time for the other nodes, because this one may hang. */
-function shareOf(leftMs: number, nodesLeft: number, { mayWait }: Call): number {
-  return mayWait === true ? leftMs / Math.min(nodesLeft, 2) : Math.min(leftMs / Math.min(nodesLeft, SHARES_MAX), TRY_MAX_MS);
+function attemptTimeoutMs(remainingMs: number, nodesLeft: number, { mayWait }: Call): number {
+  return mayWait === true ? remainingMs / Math.min(nodesLeft, 2) : Math.min(remainingMs / Math.min(nodesLeft, MAX_TIMEOUT_SHARES), ATTEMPT_TIMEOUT_MS);
 }
 
 /** If each node says when to come back, the earliest of these times counts. */
-function pauseAfter(errors: readonly CurfewError[], round: number): number {
-  const waitsMs = errors.map(({ code, retryAfter }) => (code === NO_ANSWER ? 0 : (retryAfter ?? 0) * 1000));
-  const pauseMs = Math.min(PAUSE_MS.min * 2 ** round, PAUSE_MS.max) * (0.5 + Math.random() / 2);
-  return waitsMs.length === 0 ? pauseMs : Math.max(Math.min(...waitsMs), pauseMs);
+function retryDelayMs(errors: readonly CurfewError[], round: number): number {
+  const retryAftersMs = errors.map(({ code, retryAfter }) => (code === NO_RESPONSE_CODE ? 0 : (retryAfter ?? 0) * 1000));
+  const delayMs = Math.min(BACKOFF_MS.min * 2 ** round, BACKOFF_MS.max) * (0.5 + Math.random() / 2);
+  return retryAftersMs.length === 0 ? delayMs : Math.max(Math.min(...retryAftersMs), delayMs);
 }
 
-function unavailable(why: string): Unavailable {
-  return new Unavailable(`no node responded: ${why}`, { code: NO_ANSWER, status: 503, retryAfter: 1 });
+function unavailable(reason: string): Unavailable {
+  return new Unavailable(`no node responded: ${reason}`, { code: NO_RESPONSE_CODE, status: 503, retryAfter: 1 });
 }

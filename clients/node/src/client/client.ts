@@ -1,5 +1,5 @@
 import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
-import { NodeCaller } from "./caller.js";
+import { FailoverTransport } from "./caller.js";
 import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
 import { resolveSettings, type Settings } from "../settings.js";
@@ -56,11 +56,11 @@ export type AuthenticatedSession = SessionAnswer & { session_jwt: string; jwt_ex
  * ```
  */
 export class Client {
-  readonly #caller: NodeCaller;
+  readonly #transport: FailoverTransport;
 
   /** Throws if a setting is wrong, or if there is no API key. */
   constructor(settings: Settings = {}) {
-    this.#caller = new NodeCaller(resolveSettings(settings));
+    this.#transport = new FailoverTransport(resolveSettings(settings));
   }
 
   /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars --
@@ -84,7 +84,7 @@ export class Client {
   async authenticate(request: AuthenticateRequest, options?: WriteOptions): Promise<AuthenticatedSession> {
     const isWrite = request.extend_seconds != null;
     const call = { method: "POST", path: "/v1/sessions/authenticate", body: request, isWrite };
-    return (await this.#caller.call({ ...call, ...options })) as AuthenticatedSession;
+    return (await this.#transport.call({ ...call, ...options })) as AuthenticatedSession;
   }
 
   /**
@@ -93,19 +93,19 @@ export class Client {
    */
   async refresh(request: RefreshRequest, options?: CallOptions): Promise<AuthenticatedSession> {
     const call = { method: "POST", path: "/v1/sessions/refresh", body: request, isWrite: false };
-    return (await this.#caller.call({ ...call, ...options })) as AuthenticatedSession;
+    return (await this.#transport.call({ ...call, ...options })) as AuthenticatedSession;
   }
 
   /** Returns a session, even if it has ended. */
   async get(sessionId: string, options?: CallOptions): Promise<SessionAnswer> {
-    return this.#read(`/v1/sessions/${encode(sessionId)}`, options);
+    return this.#read(`/v1/sessions/${encodePathSegment(sessionId)}`, options);
   }
 
   /** Iterates over the sessions of a user, oldest first: the active ones, or with `status: "all"` also those that have ended. */
   async *list(userId: string, options: ListOptions = {}): AsyncGenerator<SessionShape, void, undefined> {
     const query = new URLSearchParams({ status: options.status ?? "active", limit: "1000" });
     for (;;) {
-      const page: SessionPage = await this.#read(`/v1/users/${encode(userId)}/sessions?${query.toString()}`, options);
+      const page: SessionPage = await this.#read(`/v1/users/${encodePathSegment(userId)}/sessions?${query.toString()}`, options);
       yield* page.sessions;
       if (page.next_cursor === null) return;
       query.set("cursor", page.next_cursor);
@@ -117,7 +117,7 @@ export class Client {
    * With `apply: "now"`, verifiers reject JWTs issued before the change, and the next `authenticate` returns a new one.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
-    return this.#write("PATCH", `/v1/sessions/${encode(sessionId)}`, request, options, request.confirm === "everywhere");
+    return this.#write("PATCH", `/v1/sessions/${encodePathSegment(sessionId)}`, request, options, request.confirm === "everywhere");
   }
 
   /**
@@ -130,24 +130,24 @@ export class Client {
 
   /** Calls a route that has no dedicated method, with the same retries and errors. */
   async request<Answer = unknown>({ method, path, ...rest }: ApiRequest): Promise<Answer> {
-    return (await this.#caller.call({ method, path, isWrite: method !== "GET", ...rest })) as Answer;
+    return (await this.#transport.call({ method, path, isWrite: method !== "GET", ...rest })) as Answer;
   }
 
   /** Closes the pooled connections. Idle connections do not keep the process alive. */
   close(): void {
-    this.#caller.close();
+    this.#transport.close();
   }
 
   async #read<Answer>(path: string, options?: CallOptions): Promise<Answer> {
-    return (await this.#caller.call({ method: "GET", path, isWrite: false, ...options })) as Answer;
+    return (await this.#transport.call({ method: "GET", path, isWrite: false, ...options })) as Answer;
   }
 
   async #write<Answer>(method: string, path: string, body: object, options?: WriteOptions, mayWait = false): Promise<Answer> {
-    return (await this.#caller.call({ method, path, body, isWrite: true, mayWait, ...options })) as Answer;
+    return (await this.#transport.call({ method, path, body, isWrite: true, mayWait, ...options })) as Answer;
   }
 }
 
 /** Writes a name as one part of a path, also if it is `..`. */
-function encode(name: string): string {
+function encodePathSegment(name: string): string {
   return encodeURIComponent(name.toWellFormed()).replaceAll(".", "%2E");
 }

@@ -13,21 +13,21 @@ export class NodeList {
   }
 
   /** All nodes in the order in which to try them: first the one that has answered, last the one that has failed. */
-  get inOrder(): readonly URL[] {
+  get byPreference(): readonly URL[] {
     return this.#nodes;
   }
 
-  failed(node: URL): void {
+  recordFailure(node: URL): void {
     this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
   }
 
-  answered(node: URL, position: string | null): void {
+  recordSuccess(node: URL, position: string | null): void {
     if (this.#nodes[0] !== node) this.#nodes = [node, ...this.#nodes.filter((other) => other !== node)];
     if (position !== null && !isBefore(position, this.#position)) this.#position = position;
   }
 
   /** The cluster was restored from a copy that lacks the last write. */
-  forgetPosition(): void {
+  clearPosition(): void {
     this.#position = null;
   }
 }

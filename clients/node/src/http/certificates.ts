@@ -2,25 +2,25 @@ import type { SecureContext } from "node:tls";
 import { readFileSync, tls } from "../builtins.js";
 
 /** Where Linux distributions and OpenSSL keep the CAs of the system. */
-const SYSTEM_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
+const SYSTEM_CA_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
 /** The call that Node.js has since 22.15. */
 type GetCertificates = (type: "default" | "system") => readonly string[];
 
 /** Trusts the CAs of Node.js, those of the system, and `ca`. */
 export function secureContext(ca: string | null): SecureContext {
-  return tls.createSecureContext({ ca: [...new Set([...knownCertificates(), ...(ca === null ? [] : [ca])])] });
+  return tls.createSecureContext({ ca: [...new Set([...defaultCertificates(), ...(ca === null ? [] : [ca])])] });
 }
 
-function knownCertificates(): readonly string[] {
+function defaultCertificates(): readonly string[] {
   const getCertificates = (tls as { getCACertificates?: GetCertificates }).getCACertificates;
   if (getCertificates !== undefined) return [...getCertificates("default"), ...getCertificates("system")];
   const { NODE_EXTRA_CA_CERTS, SSL_CERT_FILE } = process.env;
-  const system = [SSL_CERT_FILE, ...SYSTEM_FILES].map(read).find((pem) => pem !== "");
-  return [...tls.rootCertificates, ...[read(NODE_EXTRA_CA_CERTS), system ?? ""].filter((pem) => pem !== "")];
+  const system = [SSL_CERT_FILE, ...SYSTEM_CA_FILES].map(readFileOrEmpty).find((pem) => pem !== "");
+  return [...tls.rootCertificates, ...[readFileOrEmpty(NODE_EXTRA_CA_CERTS), system ?? ""].filter((pem) => pem !== "")];
 }
 
-function read(path: string | undefined): string {
+function readFileOrEmpty(path: string | undefined): string {
   try {
     return path === undefined ? "" : readFileSync(path, "utf8");
   } catch {

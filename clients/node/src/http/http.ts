@@ -48,30 +48,30 @@ export class HttpClient {
 
   /** Returns the complete response. Rejects with {@link NodeError}, or with the reason of `signal`. */
   async send(request: HttpRequest, maxBytes: number): Promise<HttpResponse> {
-    const within = deadline(request);
+    const deadline = createDeadline(request);
     try {
-      const response = await this.#head(request, within.signal);
+      const response = await this.#sendRequest(request, deadline.signal);
       return { status: response.statusCode ?? 0, headers: response.headers, body: await readBody(response, maxBytes) };
     } catch (error) {
-      throw within.explain(error);
+      throw deadline.mapError(error);
     } finally {
-      within.clear();
+      deadline.clear();
     }
   }
 
   /** Returns the response as soon as its head has arrived. */
   async open(request: HttpRequest): Promise<IncomingMessage> {
-    const within = deadline(request);
+    const deadline = createDeadline(request);
     try {
-      return await this.#head(request, within.signal);
+      return await this.#sendRequest(request, deadline.signal);
     } catch (error) {
-      throw within.explain(error);
+      throw deadline.mapError(error);
     } finally {
-      within.clear();
+      deadline.clear();
     }
   }
 
-  #head(request: HttpRequest, signal: AbortSignal): Promise<IncomingMessage> {
+  #sendRequest(request: HttpRequest, signal: AbortSignal): Promise<IncomingMessage> {
     const { node, path, method = "GET", headers, body } = request;
     const isHttps = node.protocol === "https:";
     return new Promise((resolve, reject) => {
@@ -82,8 +82,8 @@ export class HttpClient {
       outgoing.once("response", resolve);
       outgoing.on("error", (error: NodeJS.ErrnoException) => {
         // The node has closed a kept connection at the moment at which it was used again.
-        const isOldConnection = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
-        if (isOldConnection) resolve(this.#head(request, signal));
+        const isStaleConnection = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
+        if (isStaleConnection) resolve(this.#sendRequest(request, signal));
         else reject(error);
       });
       outgoing.end(body);
@@ -92,24 +92,24 @@ export class HttpClient {
 }
 
 async function readBody(response: IncomingMessage, maxBytes: number): Promise<Buffer> {
-  const pieces: Buffer[] = [];
+  const chunks: Buffer[] = [];
   let length = 0;
-  for await (const piece of response as AsyncIterable<Buffer>) {
-    length += piece.length;
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    length += chunk.length;
     if (length > maxBytes) throw new NodeError(`the response is longer than ${maxBytes} bytes`);
-    pieces.push(piece);
+    chunks.push(chunk);
   }
-  return Buffer.concat(pieces);
+  return Buffer.concat(chunks);
 }
 
 interface Deadline {
   readonly signal: AbortSignal;
   clear(): void;
-  explain(error: unknown): unknown;
+  mapError(error: unknown): unknown;
 }
 
 /** Combines a request's timeout with its abort signal. */
-function deadline({ timeoutMs, signal }: HttpRequest): Deadline {
+function createDeadline({ timeoutMs, signal }: HttpRequest): Deadline {
   const controller = new AbortController();
   const abort = (): void => {
     controller.abort();
@@ -123,16 +123,16 @@ function deadline({ timeoutMs, signal }: HttpRequest): Deadline {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     },
-    explain: (error) => {
+    mapError: (error) => {
       if (signal?.aborted === true) return signal.reason as unknown;
       if (error instanceof NodeError) return error;
-      return new NodeError(controller.signal.aborted ? `no response within ${Math.ceil(timeoutMs)} ms` : reasonOf(error));
+      return new NodeError(controller.signal.aborted ? `no response within ${Math.ceil(timeoutMs)} ms` : describeError(error));
     },
   };
 }
 
 /** A reason without addresses of other services, headers or bodies. */
-function reasonOf(error: unknown): string {
+function describeError(error: unknown): string {
   const code = (error as NodeJS.ErrnoException | null)?.code ?? "";
   return REASONS[code] ?? (code === "" ? "the connection failed" : `the connection failed: ${code}`);
 }

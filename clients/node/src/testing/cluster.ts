@@ -1,8 +1,8 @@
 import type { SessionShape } from "../client/api.js";
-import { idTokenMember } from "../client/id-token.js";
+import { idTokenField } from "../client/id-token.js";
 import type { Untyped } from "../client/untyped.js";
 import type { HttpResponse } from "../http/http.js";
-import type { FedVerifier, StandInCall } from "../stand-in.js";
+import type { VerifierHandle, FakeRequest } from "../stand-in.js";
 import type { Clock } from "../verifier/clock.js";
 import { DELIVERY_ATTRIBUTE } from "../web/cookies/refresh-tokens.js";
 import { REFRESH_SUFFIX } from "../web/cookies/session-cookie.js";
@@ -42,7 +42,7 @@ export class TestCluster {
   readonly #cookieNames = new Set(["__Host-session"]);
 
   /** @internal It follows the fake timers of a test runner, and never jumps. */
-  readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
+  readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), suspendedMs: () => [0, 0] };
 
   /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars -- See `Client.start`. */
   /** Starts a session from options of type `any`. Their `rotation` field determines which credentials are present. */
@@ -52,41 +52,41 @@ export class TestCluster {
   /** Starts a session, as if the user had logged in with another browser. */
   login<_Result extends RotatingTestLogin>(userId: string, options?: TestLoginOptions): TestLogin;
   /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
-  login(userId: string, { factors = [], idToken, rotation, ...members }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
+  login(userId: string, { factors = [], idToken, rotation, ...fields }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
     if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
-    const verified = factors.map((it) => (typeof it === "string" ? { method: it } : it));
-    const rotating = rotation && { rotation: true, attributes: { ...members.attributes, [DELIVERY_ATTRIBUTE]: rotation } };
-    const stored = this.#store.start({ ...members, ...rotating, ...idTokenMember(idToken), user_id: userId, factors: verified });
-    const login = { userId, sessionId: stored.session.session_id, jwt: this.#feed.sign(stored) };
-    if (stored.rotation !== null) {
-      const refreshToken = stored.rotation.firstToken;
+    const verified = factors.map((factor) => (typeof factor === "string" ? { method: factor } : factor));
+    const rotating = rotation && { rotation: true, attributes: { ...fields.attributes, [DELIVERY_ATTRIBUTE]: rotation } };
+    const record = this.#store.start({ ...fields, ...rotating, ...idTokenField(idToken), user_id: userId, factors: verified });
+    const login = { userId, sessionId: record.session.session_id, jwt: this.#feed.sign(record) };
+    if (record.rotation !== null) {
+      const refreshToken = record.rotation.firstToken;
       const cookie = [...this.#cookieNames].map((name) => `${name}${REFRESH_SUFFIX}=${refreshToken}`).join("; ");
       return { ...login, refreshToken, cookie, headers: { authorization: `Bearer ${login.jwt}` } };
     }
-    const cookie = [...this.#cookieNames].map((name) => `${name}=${stored.token}`).join("; ");
-    return { ...login, sessionToken: stored.token, cookie, headers: { cookie } };
+    const cookie = [...this.#cookieNames].map((name) => `${name}=${record.token}`).join("; ");
+    return { ...login, sessionToken: record.token, cookie, headers: { cookie } };
   }
 
   /** Revokes one session, or all sessions of the user with this ID. */
-  revoke(which: Selector): void {
-    for (const stored of this.#active(which)) this.#store.revoke(stored, null);
+  revoke(selector: Selector): void {
+    for (const record of this.#activeSessions(selector)) this.#store.revoke(record, null);
   }
 
   /** Changes one session, or all sessions of the user with this id, as `apply: "now"` does. */
-  change(which: Selector, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
-    const sessions = this.#active(which);
+  change(selector: Selector, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
+    const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
-    for (const stored of sessions) this.#store.change(stored, { ...changes, apply: "now" });
+    for (const record of sessions) this.#store.change(record, { ...changes, apply: "now" });
   }
 
   /** Whether this session is active, or the user with this id has an active one. */
-  isLoggedIn(which: Selector): boolean {
-    return this.#active(which).length > 0;
+  isLoggedIn(selector: Selector): boolean {
+    return this.#activeSessions(selector).length > 0;
   }
 
   /** The active sessions of a user, or of all users, oldest first. */
   sessions(userId?: string): SessionShape[] {
-    const active = userId === undefined ? this.#store.active() : this.#active(userId);
+    const active = userId === undefined ? this.#store.active() : this.#activeSessions(userId);
     return active.map(({ session }) => JSON.parse(JSON.stringify(session)) as SessionShape);
   }
 
@@ -102,12 +102,12 @@ export class TestCluster {
   }
 
   /** @internal */
-  respond(call: StandInCall): HttpResponse {
+  respond(call: FakeRequest): HttpResponse {
     return respond(this.#store, this.#feed, call);
   }
 
   /** @internal */
-  addVerifier(verifier: FedVerifier, signal: AbortSignal): void {
+  addVerifier(verifier: VerifierHandle, signal: AbortSignal): void {
     this.#feed.add(verifier, signal);
   }
 
@@ -116,7 +116,7 @@ export class TestCluster {
     this.#cookieNames.add(name);
   }
 
-  #active(which: Selector): ReturnType<Store["active"]> {
-    return this.#store.active().filter(({ session }) => (typeof which === "string" ? session.user_id === which : session.session_id === which.sessionId));
+  #activeSessions(selector: Selector): ReturnType<Store["active"]> {
+    return this.#store.active().filter(({ session }) => (typeof selector === "string" ? session.user_id === selector : session.session_id === selector.sessionId));
   }
 }

@@ -1,24 +1,24 @@
 /** Signs the fake cluster's JWTs and notifies its verifiers of keys and revocations, without timers or sockets. */
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { readIssuers } from "../settings.js";
-import type { FedVerifier } from "../stand-in.js";
-import { readKeys } from "../verifier/tokens/keys.js";
+import type { VerifierHandle } from "../stand-in.js";
+import { parseJwks } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/memory.js";
-import type { Stored } from "./store.js";
+import type { SessionRecord } from "./store.js";
 
 const KID = "stand-in";
 const JWT_TTL_SECONDS = 300;
 
 /** The default policy of a cluster. */
-const LEVELS = {
+const ASSURANCE_LEVELS = {
   aal3: [["hwk", "pin"], ["hwk", "user"], ["pwd", "hwk"]],
   aal2: [["mfa"], ["pwd", "otp"], ["pwd", "sms"], ["pwd", "swk"], ["swk", "pin"], ["swk", "user"]],
 };
 
 export class Feed {
-  readonly #pair = generateKeyPairSync("ed25519");
-  readonly #keys = readKeys(Buffer.from(JSON.stringify({ keys: [{ ...this.#pair.publicKey.export({ format: "jwk" }), kid: KID, alg: "EdDSA" }] })));
-  readonly #verifiers = new Set<FedVerifier>();
+  readonly #keyPair = generateKeyPairSync("ed25519");
+  readonly #keys = parseJwks(Buffer.from(JSON.stringify({ keys: [{ ...this.#keyPair.publicKey.export({ format: "jwk" }), kid: KID, alg: "EdDSA" }] })));
+  readonly #verifiers = new Set<VerifierHandle>();
   #revocations: Revocation[] = [];
   #isAvailable = true;
   #issuer = readIssuers(process.env.CURFEW_ISSUER)?.[0] ?? "https://stand-in.invalid";
@@ -29,35 +29,35 @@ export class Feed {
 
   /** The audience of a session whose start names none: each application of the test accepts it. */
   get audience(): string[] {
-    const known = new Set([...this.#verifiers].map(({ audience }) => audience));
-    return known.size > 0 ? [...known] : [process.env.CURFEW_AUDIENCE ?? "curfew"];
+    const audiences = new Set([...this.#verifiers].map(({ audience }) => audience));
+    return audiences.size > 0 ? [...audiences] : [process.env.CURFEW_AUDIENCE ?? "curfew"];
   }
 
-  add(verifier: FedVerifier, signal: AbortSignal): void {
+  add(verifier: VerifierHandle, signal: AbortSignal): void {
     const { core } = verifier;
     this.#verifiers.add(verifier);
     signal.addEventListener("abort", () => this.#verifiers.delete(verifier), { once: true });
     if (!verifier.issuers.includes(this.#issuer)) this.#issuer = verifier.issuers[0] ?? this.#issuer;
-    for (const each of this.#verifiers) each.core.setIssuer(this.#issuer);
-    core.remember(this.#revocations, core.clock.read());
-    this.#connect(verifier);
+    for (const registered of this.#verifiers) registered.core.setIssuer(this.#issuer);
+    core.addRevocations(this.#revocations, core.clock.read());
+    this.#syncAvailability(verifier);
   }
 
   setAvailable(isAvailable: boolean): void {
     this.#isAvailable = isAvailable;
-    for (const verifier of this.#verifiers) this.#connect(verifier);
+    for (const verifier of this.#verifiers) this.#syncAvailability(verifier);
   }
 
   publish(revocation: Revocation): void {
     if (revocation.scope === "all") this.#revocations = [];
     this.#revocations.push(revocation);
     for (const { core, watches } of this.#verifiers) {
-      core.remember([revocation], core.clock.read());
-      watches.revoked([revocation]);
+      core.addRevocations([revocation], core.clock.read());
+      watches.onRevocations([revocation]);
     }
   }
 
-  sign({ session, rev, change }: Stored): string {
+  sign({ session, rev, changeIndex }: SessionRecord): string {
     const iat = Math.floor(Date.now() / 1000);
     const amr = [...new Set(session.factors.map(({ method }) => method))];
     const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
@@ -67,13 +67,13 @@ export class Feed {
       ...{ sid: session.session_id, client_id: KID, jti: randomUUID(), rev, iat },
       exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
       auth_time: Math.floor(Math.max(...times.map((at) => Date.parse(at))) / 1000),
-      acr: Object.entries(LEVELS).find(([, lists]) => lists.some((list) => list.every((method) => amr.includes(method))))?.[0] ?? "aal1",
+      acr: Object.entries(ASSURANCE_LEVELS).find(([, lists]) => lists.some((list) => list.every((method) => amr.includes(method))))?.[0] ?? "aal1",
       ...(amr.length > 0 ? { amr } : {}),
-      ...(change > 0 ? { curfew_change: change } : {}),
+      ...(changeIndex > 0 ? { curfew_change: changeIndex } : {}),
       ...(session.actor ? { act: { sub: session.actor.user_id } } : {}),
     };
-    const signed = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
-    return `${signed}.${this.#signature(signed)}`;
+    const signingInput = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+    return `${signingInput}.${this.#signature(signingInput)}`;
   }
 
   /** Ed25519 gives the same signature each time. */
@@ -82,17 +82,17 @@ export class Feed {
     return jwt.slice(end + 1) === this.#signature(jwt.slice(0, end));
   }
 
-  #signature(signed: string): string {
-    return sign(null, Buffer.from(signed), this.#pair.privateKey).toString("base64url");
+  #signature(signingInput: string): string {
+    return sign(null, Buffer.from(signingInput), this.#keyPair.privateKey).toString("base64url");
   }
 
   /** The lease has no end. A verifier that waits for keys is stale all the same. */
-  #connect({ core, changed }: FedVerifier): void {
+  #syncAvailability({ core, onChange }: VerifierHandle): void {
     const now = core.clock.read();
     core.renew({ asOfUs: now.bootUs, untilUs: Infinity, jumps: now.jumps, maxStalenessMs: 0 }, now);
-    core.keyRequests.begun();
+    core.keyFetch.beginFetch();
     core.setKeys(this.#isAvailable ? this.#keys : new Map());
-    if (!this.#isAvailable) core.keyRequests.changed();
-    changed();
+    if (!this.#isAvailable) core.keyFetch.requestFetch();
+    onChange();
   }
 }

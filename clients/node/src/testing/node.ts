@@ -2,13 +2,13 @@
 import type { ChildProcess } from "node:child_process";
 import type { AddressInfo } from "node:net";
 import { http, randomBytes, sleep } from "../builtins.js";
-import { slot } from "../stand-in.js";
+import { globalState } from "../stand-in.js";
 import { createServer, fs, path, spawn, tmpdir } from "./builtins.js";
-import { findProgram } from "./program.js";
+import { findBinary } from "./program.js";
 
-const START_MAX_MS = 60_000;
-const START_TRIES = 3;
-const LOG_CHARACTERS_SHOWN = 3000;
+const START_TIMEOUT_MS = 60_000;
+const START_ATTEMPTS = 3;
+const LOG_TAIL_LENGTH = 3000;
 
 /** Each line on standard input is the id of the node's process, or empty. The input ends at `stop`, or when the test's process dies. */
 const WATCHDOG = `
@@ -55,24 +55,24 @@ export class RunningNode {
   /** The URL for Redis clients, including the API key. `null` without the `redis` option. */
   readonly redisUrl: string | null;
   readonly #sentinel: string | undefined;
-  readonly #program: string;
+  readonly #binary: string;
   readonly #environment: NodeJS.ProcessEnv;
-  readonly #folder = fs.mkdtempSync(path.join(tmpdir(), "curfew-node-"));
-  readonly #watchdog = spawn("/bin/sh", ["-c", WATCHDOG, this.#folder], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
+  readonly #directory = fs.mkdtempSync(path.join(tmpdir(), "curfew-node-"));
+  readonly #watchdog = spawn("/bin/sh", ["-c", WATCHDOG, this.#directory], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
   #process: ChildProcess | null = null;
   #isStopped = false;
 
   /** @internal */
-  constructor(program: string, { api, admin, redis, sentinel }: Addresses, environment: NodeJS.ProcessEnv) {
+  constructor(binary: string, { api, admin, redis, sentinel }: Addresses, environment: NodeJS.ProcessEnv) {
     this.url = `http://${api}`;
     this.adminUrl = `http://${admin}`;
     this.apiKey = environment.CURFEW_ROOT_KEY ?? "";
     this.redisUrl = redis === undefined ? null : `redis://:${this.apiKey}@${redis}`;
     this.#sentinel = sentinel;
-    this.#program = program;
+    this.#binary = binary;
     this.#environment = environment;
     this.#watchdog.unref();
-    slot.realNodes = (slot.realNodes ?? 0) + 1;
+    globalState.realNodes = (globalState.realNodes ?? 0) + 1;
   }
 
   /**
@@ -100,10 +100,10 @@ export class RunningNode {
 
   /** Kills the node, and keeps its data. */
   async kill(): Promise<void> {
-    const running = this.#process;
-    if (running === null) return;
-    running.kill("SIGKILL");
-    await exitOf(running);
+    const child = this.#process;
+    if (child === null) return;
+    child.kill("SIGKILL");
+    await waitForExit(child);
     this.#process = null;
   }
 
@@ -111,40 +111,40 @@ export class RunningNode {
   async restart(): Promise<void> {
     await this.kill();
     if (this.#isStopped) throw new Error("the node was stopped, and its data was deleted; start a new one");
-    const running = this.#spawn();
-    const deadline = performance.now() + START_MAX_MS;
+    const child = this.#spawn();
+    const deadline = performance.now() + START_TIMEOUT_MS;
     // The node of another test may have taken the port. It does not know this key.
-    while (!((await this.#answers("/readyz")) && (await this.#answers("/admin/v1/policy")))) {
-      if (hasEnded(running)) throw this.#failure(`exited with status ${running.exitCode ?? running.signalCode ?? ""}`);
-      if (performance.now() > deadline) throw this.#failure(`is not ready after ${START_MAX_MS / 1000} s`);
+    while (!((await this.#respondsOk("/readyz")) && (await this.#respondsOk("/admin/v1/policy")))) {
+      if (hasExited(child)) throw this.#startupError(`exited with status ${child.exitCode ?? child.signalCode ?? ""}`);
+      if (performance.now() > deadline) throw this.#startupError(`is not ready after ${START_TIMEOUT_MS / 1000} s`);
       await sleep(20);
     }
   }
 
   /** Kills the node, and deletes its data. */
   async stop(): Promise<void> {
-    if (!this.#isStopped) slot.realNodes = (slot.realNodes ?? 1) - 1;
+    if (!this.#isStopped) globalState.realNodes = (globalState.realNodes ?? 1) - 1;
     this.#isStopped = true;
     await this.kill();
     this.#watchdog.stdin.end();
-    await exitOf(this.#watchdog);
+    await waitForExit(this.#watchdog);
   }
 
   #spawn(): ChildProcess {
-    const log = fs.openSync(path.join(this.#folder, "log"), "w");
-    const running = spawn(this.#program, ["serve", "--data-dir", path.join(this.#folder, "data")], { env: this.#environment, stdio: ["ignore", log, log] });
+    const log = fs.openSync(path.join(this.#directory, "log"), "w");
+    const child = spawn(this.#binary, ["serve", "--data-dir", path.join(this.#directory, "data")], { env: this.#environment, stdio: ["ignore", log, log] });
     fs.closeSync(log);
-    running.on("error", (error) => {
-      fs.appendFileSync(path.join(this.#folder, "log"), error.message);
+    child.on("error", (error) => {
+      fs.appendFileSync(path.join(this.#directory, "log"), error.message);
     });
-    running.on("exit", () => this.#watchdog.stdin.write("\n"));
-    this.#watchdog.stdin.write(`${running.pid ?? ""}\n`);
-    running.unref();
-    return (this.#process = running);
+    child.on("exit", () => this.#watchdog.stdin.write("\n"));
+    this.#watchdog.stdin.write(`${child.pid ?? ""}\n`);
+    child.unref();
+    return (this.#process = child);
   }
 
   /** Without `fetch`, which tests often replace. */
-  #answers(route: string): Promise<boolean> {
+  #respondsOk(route: string): Promise<boolean> {
     return new Promise((resolve) => {
       const options = { agent: false, timeout: 5000, headers: { authorization: `Bearer ${this.apiKey}` } };
       const request = http.get(this.adminUrl + route, options, (response) => {
@@ -157,43 +157,43 @@ export class RunningNode {
     });
   }
 
-  #failure(what: string): Error {
-    const log = this.#isStopped ? "" : fs.readFileSync(path.join(this.#folder, "log"), "utf8").slice(-LOG_CHARACTERS_SHOWN);
-    return new Error(`the node ${this.#program} ${what}. Its log:\n${log}`);
+  #startupError(reason: string): Error {
+    const log = this.#isStopped ? "" : fs.readFileSync(path.join(this.#directory, "log"), "utf8").slice(-LOG_TAIL_LENGTH);
+    return new Error(`the node ${this.#binary} ${reason}. Its log:\n${log}`);
   }
 }
 
 /** @internal Like `startNode`, for nodes that form a cluster. */
 export async function startNodes(count: number, options: NodeOptions = {}): Promise<RunningNode[]> {
-  const program = findProgram(options.program);
-  for (let tries = 1; ; tries++) {
-    const nodes = await nodesOnFreePorts(count, program, options);
+  const binary = findBinary(options.program);
+  for (let attempt = 1; ; attempt++) {
+    const nodes = await nodesOnFreePorts(count, binary, options);
     try {
       await Promise.all(nodes.map((node) => node.restart()));
       return nodes;
     } catch (error) {
       await Promise.all(nodes.map((node) => node.stop()));
       // Another process can take a free port before the node does.
-      if (!String(error).includes("in use") || tries === START_TRIES) throw error;
+      if (!String(error).includes("in use") || attempt === START_ATTEMPTS) throw error;
     }
   }
 }
 
-async function nodesOnFreePorts(count: number, program: string, { redis = false, settings }: NodeOptions): Promise<RunningNode[]> {
+async function nodesOnFreePorts(count: number, binary: string, { redis = false, settings }: NodeOptions): Promise<RunningNode[]> {
   const ports = await freePorts(5 * count);
-  const free = (): string => `127.0.0.1:${ports.pop() ?? 0}`;
-  const members = Array.from({ length: count }, () => ({ api: free(), admin: free(), peer: free(), ...(redis ? { redis: free(), sentinel: free() } : {}) }));
+  const nextAddress = (): string => `127.0.0.1:${ports.pop() ?? 0}`;
+  const members = Array.from({ length: count }, () => ({ api: nextAddress(), admin: nextAddress(), peer: nextAddress(), ...(redis ? { redis: nextAddress(), sentinel: nextAddress() } : {}) }));
   const shared = {
     ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("CURFEW_"))),
     CURFEW_ROOT_KEY: `cfk_${randomBytes(24).toString("hex")}`,
     CURFEW_CLUSTER_SECRET: randomBytes(32).toString("base64url"),
     CURFEW__CLUSTER__ISSUER: `http://${members[0]?.api ?? ""}`,
-    CURFEW__CLUSTER__PEERS: `[${members.map(({ peer, api }, at) => `{id=${at + 1},peer="${peer}",api="${api}"}`).join()}]`,
+    CURFEW__CLUSTER__PEERS: `[${members.map(({ peer, api }, index) => `{id=${index + 1},peer="${peer}",api="${api}"}`).join()}]`,
     ...settings,
   };
-  return members.map((addresses, at) => {
-    const own = Object.entries(addresses).map(([name, address]) => [`CURFEW__${name.toUpperCase()}__LISTEN`, address] as const);
-    return new RunningNode(program, addresses, { ...shared, ...Object.fromEntries(own), CURFEW__NODE__ID: String(at + 1) });
+  return members.map((addresses, index) => {
+    const listeners = Object.entries(addresses).map(([name, address]) => [`CURFEW__${name.toUpperCase()}__LISTEN`, address] as const);
+    return new RunningNode(binary, addresses, { ...shared, ...Object.fromEntries(listeners), CURFEW__NODE__ID: String(index + 1) });
   });
 }
 
@@ -206,12 +206,12 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-function hasEnded(child: ChildProcess): boolean {
+function hasExited(child: ChildProcess): boolean {
   return child.exitCode !== null || child.signalCode !== null;
 }
 
-async function exitOf(child: ChildProcess): Promise<void> {
-  if (hasEnded(child)) return;
+async function waitForExit(child: ChildProcess): Promise<void> {
+  if (hasExited(child)) return;
   child.ref();
   await new Promise((resolve) => child.once("close", resolve));
 }

@@ -4,12 +4,12 @@ import { createRequire, fs, path } from "./builtins.js";
 const PLATFORM_PACKAGE = `curfew-server-${process.platform}-${process.arch}`;
 
 /** The path of `curfew`: from the option, `CURFEW_BIN`, the package `curfew-server`, or `PATH`. */
-export function findProgram(option: string | undefined): string {
+export function findBinary(option: string | undefined): string {
   if (process.platform === "win32") throw new SettingsError("a node does not run on Windows; run the tests in WSL");
-  const named = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
-  const found = named === undefined ? (fromPackage() ?? which("curfew")) : which(named);
+  const configured = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
+  const found = configured === undefined ? (fromPackage() ?? which("curfew")) : which(configured);
   if (found !== undefined) return found;
-  if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} is not an executable: ${named}`);
+  if (configured !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} is not an executable: ${configured}`);
   throw new SettingsError(
     `the curfew binary is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with the package from a release ` +
       "(see Curfew's docs/run/install.md), or set CURFEW_BIN to the path of the binary",
@@ -30,11 +30,11 @@ function fromPackage(): string | undefined {
 }
 
 function which(name: string): string | undefined {
-  const folders = name.includes("/") ? ["."] : (process.env.PATH ?? "").split(path.delimiter).filter((folder) => folder !== "");
-  return folders.map((folder) => path.resolve(folder, name)).find(isProgram);
+  const directories = name.includes("/") ? ["."] : (process.env.PATH ?? "").split(path.delimiter).filter((directory) => directory !== "");
+  return directories.map((directory) => path.resolve(directory, name)).find(isExecutable);
 }
 
-function isProgram(file: string): boolean {
+function isExecutable(file: string): boolean {
   try {
     fs.accessSync(file, fs.constants.X_OK);
     return fs.statSync(file).isFile();

@@ -3,7 +3,7 @@
  *
  * Node.js has no cheap way to read the boot clock, which keeps counting while a machine is suspended. On Linux,
  * `performance.now()` stops during a suspend, so the suspend appears as a jump: the wall clock advances further than
- * the monotonic clock, which invalidates the lease. {@link SystemClock.slept} also detects a suspend when the wall
+ * the monotonic clock, which invalidates the lease. {@link SystemClock.suspendedMs} also detects a suspend when the wall
  * clock was set back by the same amount.
  */
 import { readFileSync, uptime } from "../builtins.js";
@@ -12,20 +12,20 @@ import { readFileSync, uptime } from "../builtins.js";
  * The wall clock has jumped if it advances this much further than the other clock, in microseconds. A step back by as
  * much is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
  */
-const JUMP_US = 100_000;
+const JUMP_THRESHOLD_US = 100_000;
 /**
  * A difference between the clocks that changes by less is not stored, in microseconds. The wall clock counts in
  * milliseconds.
  */
-const IN_STEP_US = 5_000;
+const OFFSET_TOLERANCE_US = 5_000;
 /** The largest gap between the readings before and after the wall clock was read, in microseconds. */
-const TOGETHER_US = 1_000;
-const READING_TRIES = 4;
+const MAX_READ_GAP_US = 1_000;
+const READ_ATTEMPTS = 4;
 /** How often to look for a sleep that the wall clock does not show, in microseconds. */
-const SLEEP_CHECK_US = 100_000;
+const SUSPEND_CHECK_INTERVAL_US = 100_000;
 
 /** The uptime counts in hundredths of a second. */
-const UPTIME_STEP_MS = 10;
+const UPTIME_RESOLUTION_MS = 10;
 
 /** The source of time. */
 export interface Clock {
@@ -37,11 +37,11 @@ export interface Clock {
    * How long the machine has slept, as far as `bootUs` does not count it: milliseconds since some moment, at least and at
    * most.
    */
-  slept(): readonly [minMs: number, maxMs: number];
+  suspendedMs(): readonly [minMs: number, maxMs: number];
 }
 
 /** A reading of both clocks at one moment. */
-export interface Reading {
+export interface ClockReading {
   readonly bootUs: number;
   readonly wallMs: number;
   /** How many jumps the readings have seen so far. What was known before the last jump is void. */
@@ -54,7 +54,7 @@ const wallMs = Date.now.bind(Date);
 
 /** The clocks of the operating system. */
 export class SystemClock implements Clock {
-  readonly #countsSleep = process.platform !== "linux" || !hasUptime();
+  readonly #skipSuspendCheck = process.platform !== "linux" || !hasUptime();
 
   bootUs(): number {
     return Math.floor(monotonicMs() * 1000);
@@ -68,11 +68,11 @@ export class SystemClock implements Clock {
    * `os.uptime()` counts sleep on Linux. It reads a file, which takes microseconds, so it is not called for each JWT. The
    * process may have to wait before or after it, so the result is a span.
    */
-  slept(): readonly [minMs: number, maxMs: number] {
-    if (this.#countsSleep) return [0, 0];
+  suspendedMs(): readonly [minMs: number, maxMs: number] {
+    if (this.#skipSuspendCheck) return [0, 0];
     const before = monotonicMs();
     const uptimeMs = uptime() * 1000;
-    return [uptimeMs - monotonicMs(), uptimeMs + UPTIME_STEP_MS - before];
+    return [uptimeMs - monotonicMs(), uptimeMs + UPTIME_RESOLUTION_MS - before];
   }
 }
 
@@ -86,18 +86,18 @@ function hasUptime(): boolean {
 }
 
 /** Reads the clocks, and counts the jumps. */
-export class WatchedClock {
+export class ClockMonitor {
   readonly #clock: Clock;
   /** The wall clock minus the other one, in microseconds, when this last changed. */
-  #aheadUs = Number.NaN;
+  #wallOffsetUs = Number.NaN;
   /**
    * Cluster time minus the other clock, in microseconds. Until a node reports a time, every wall clock counts as ahead
    * of it.
    */
-  #clusterAheadUs = Number.NEGATIVE_INFINITY;
+  #clusterOffsetUs = Number.NEGATIVE_INFINITY;
   /** The machine had slept for at most this long when that was last looked up, in milliseconds. */
-  #sleptMaxMs = Infinity;
-  #sleepCheckedUs = Number.NEGATIVE_INFINITY;
+  #suspendedMaxMs = Infinity;
+  #lastSuspendCheckUs = Number.NEGATIVE_INFINITY;
   #jumps = 0;
 
   constructor(clock: Clock) {
@@ -105,46 +105,46 @@ export class WatchedClock {
   }
 
   /** Reads both clocks. */
-  read(): Reading {
+  read(): ClockReading {
     let bootUs = this.#clock.bootUs();
     let wallMs = this.#clock.wallMs();
-    if (!(Math.abs(wallMs * 1000 - bootUs - this.#aheadUs) <= IN_STEP_US)) {
-      [bootUs, wallMs] = this.#readTogether();
-      this.#compare(wallMs * 1000 - bootUs);
+    if (!(Math.abs(wallMs * 1000 - bootUs - this.#wallOffsetUs) <= OFFSET_TOLERANCE_US)) {
+      [bootUs, wallMs] = this.#readConsistently();
+      this.#detectJump(wallMs * 1000 - bootUs);
     }
-    if (bootUs - this.#sleepCheckedUs >= SLEEP_CHECK_US) this.#lookForSleep(bootUs);
+    if (bootUs - this.#lastSuspendCheckUs >= SUSPEND_CHECK_INTERVAL_US) this.#detectSuspend(bootUs);
     return { bootUs, wallMs, jumps: this.#jumps };
   }
 
   /** Stores the cluster time at a reading. */
-  setClusterTime(nowMs: number, at: Reading): void {
-    this.#clusterAheadUs = nowMs * 1000 - at.bootUs;
+  setClusterTime(nowMs: number, at: ClockReading): void {
+    this.#clusterOffsetUs = nowMs * 1000 - at.bootUs;
   }
 
   /** The process may have been stopped between two readings. Then they do not belong together. */
-  #readTogether(): [bootUs: number, wallMs: number] {
+  #readConsistently(): [bootUs: number, wallMs: number] {
     let before = this.#clock.bootUs();
-    for (let tries = 1; ; tries++) {
+    for (let attempt = 1; ; attempt++) {
       const wallMs = this.#clock.wallMs();
       const after = this.#clock.bootUs();
-      if (after - before <= TOGETHER_US || tries === READING_TRIES) return [after, wallMs];
+      if (after - before <= MAX_READ_GAP_US || attempt === READ_ATTEMPTS) return [after, wallMs];
       before = after;
     }
   }
 
-  #compare(aheadUs: number): void {
-    const exceeds = (a: number, b: number): boolean => a - b > JUMP_US - IN_STEP_US;
-    const isCorrected = exceeds(this.#aheadUs, aheadUs) && exceeds(this.#aheadUs, this.#clusterAheadUs);
-    if (exceeds(aheadUs, this.#aheadUs) || isCorrected) this.#jumps++;
-    this.#aheadUs = aheadUs;
+  #detectJump(offsetUs: number): void {
+    const exceeds = (a: number, b: number): boolean => a - b > JUMP_THRESHOLD_US - OFFSET_TOLERANCE_US;
+    const isCorrected = exceeds(this.#wallOffsetUs, offsetUs) && exceeds(this.#wallOffsetUs, this.#clusterOffsetUs);
+    if (exceeds(offsetUs, this.#wallOffsetUs) || isCorrected) this.#jumps++;
+    this.#wallOffsetUs = offsetUs;
   }
 
   /** The least bound is kept, so that short sleeps add up to a jump. */
-  #lookForSleep(bootUs: number): void {
-    const [minMs, maxMs] = this.#clock.slept();
-    const hasSlept = minMs - this.#sleptMaxMs > JUMP_US / 1000 - UPTIME_STEP_MS;
-    if (hasSlept) this.#jumps++;
-    this.#sleptMaxMs = hasSlept ? maxMs : Math.min(maxMs, this.#sleptMaxMs);
-    this.#sleepCheckedUs = bootUs;
+  #detectSuspend(bootUs: number): void {
+    const [minMs, maxMs] = this.#clock.suspendedMs();
+    const wasSuspended = minMs - this.#suspendedMaxMs > JUMP_THRESHOLD_US / 1000 - UPTIME_RESOLUTION_MS;
+    if (wasSuspended) this.#jumps++;
+    this.#suspendedMaxMs = wasSuspended ? maxMs : Math.min(maxMs, this.#suspendedMaxMs);
+    this.#lastSuspendCheckUs = bootUs;
   }
 }

@@ -5,21 +5,21 @@
  * request's random nonce relates them, because the node wrote it after the request was sent. Arrival times are never
  * used.
  */
-import type { Reading } from "./clock.js";
+import type { ClockReading } from "./clock.js";
 
 /** Two clocks drift apart by at most one microsecond in this many. */
 const DRIFT_DIVISOR = 1000;
 /** The largest age of an anchor, in microseconds. The deduction for drift grows with the age. */
-const ANCHOR_LIFE_US = 120_000_000;
+const ANCHOR_TTL_US = 120_000_000;
 const ANCHORS_MAX = 16;
 
 /** What drift can make of a span of our clock, rounded up. */
-export function driftOf(span: number): number {
-  return Math.ceil(span / DRIFT_DIVISOR);
+export function maxDrift(duration: number): number {
+  return Math.ceil(duration / DRIFT_DIVISOR);
 }
 
 /** What a heartbeat or a `hello` says about the freshness of its node. */
-export interface Beat {
+export interface Heartbeat {
   readonly boot: string;
   readonly t_ms: number;
   readonly staleness_ms: number;
@@ -38,19 +38,19 @@ export interface Lease {
 }
 
 /** Whether a lease is valid at a reading of the clocks. */
-export function isValid(lease: Lease | null, now: Reading): boolean {
+export function isLeaseValid(lease: Lease | null, now: ClockReading): boolean {
   return lease?.jumps === now.jumps && now.bootUs < lease.untilUs;
 }
 
 /** The lease that lasts longer. One from before a jump always loses. */
-export function longer(held: Lease | null, gained: Lease): Lease {
-  return held?.jumps === gained.jumps && held.untilUs >= gained.untilUs ? held : gained;
+export function longerLease(current: Lease | null, candidate: Lease): Lease {
+  return current?.jumps === candidate.jumps && current.untilUs >= candidate.untilUs ? current : candidate;
 }
 
 /** A moment that ties the clock of a node to ours. */
 interface Anchor {
   /** When we sent the request. */
-  readonly asked: Reading;
+  readonly sentAt: ClockReading;
   readonly boot: string;
   /** The clock of the node in its response, in milliseconds. */
   readonly t_ms: number;
@@ -61,42 +61,42 @@ export class Anchors {
   #anchors: Anchor[] = [];
 
   /** Stores an anchor: a response that echoed the nonce of a request sent at `asked`. */
-  add(asked: Reading, boot: string, t_ms: number): void {
-    this.#anchors = this.#anchors.filter((anchor) => isYoung(anchor, asked));
-    if (this.#anchors.length >= ANCHORS_MAX) this.#anchors.splice(this.#leastMissed(), 1);
-    this.#anchors.push({ asked, boot, t_ms });
+  add(sentAt: ClockReading, boot: string, t_ms: number): void {
+    this.#anchors = this.#anchors.filter((anchor) => isAnchorValid(anchor, sentAt));
+    if (this.#anchors.length >= ANCHORS_MAX) this.#anchors.splice(this.#evictionIndex(), 1);
+    this.#anchors.push({ sentAt, boot, t_ms });
   }
 
   /** The anchor whose neighbours lie closest together; never the oldest, which a delayed stream needs. */
-  #leastMissed(): number {
-    const at = (index: number): number => this.#anchors[index]?.asked.bootUs ?? 0;
-    let least = 1;
+  #evictionIndex(): number {
+    const sentAtUs = (index: number): number => this.#anchors[index]?.sentAt.bootUs ?? 0;
+    let best = 1;
     for (let index = 2; index < this.#anchors.length - 1; index++) {
-      if (at(index + 1) - at(index - 1) < at(least + 1) - at(least - 1)) least = index;
+      if (sentAtUs(index + 1) - sentAtUs(index - 1) < sentAtUs(best + 1) - sentAtUs(best - 1)) best = index;
     }
-    return least;
+    return best;
   }
 
   /** The lease that a heartbeat gives by the best anchor, or `null`. */
-  gain(beat: Beat, now: Reading): Lease | null {
-    const knewMs = beat.t_ms - beat.staleness_ms;
-    if (!beat.fresh || knewMs < 0) return null;
+  computeLease(heartbeat: Heartbeat, now: ClockReading): Lease | null {
+    const nodeAsOfMs = heartbeat.t_ms - heartbeat.staleness_ms;
+    if (!heartbeat.fresh || nodeAsOfMs < 0) return null;
     // An anchor from after the heartbeat proves nothing about it: the machine of the node may have been paused between.
-    const usable = this.#anchors.filter((anchor) => anchor.boot === beat.boot && anchor.t_ms <= beat.t_ms && isYoung(anchor, now));
-    const best = Math.max(...usable.map((anchor) => asOfUs(anchor, knewMs)));
+    const usable = this.#anchors.filter((anchor) => anchor.boot === heartbeat.boot && anchor.t_ms <= heartbeat.t_ms && isAnchorValid(anchor, now));
+    const best = Math.max(...usable.map((anchor) => toLocalTimeUs(anchor, nodeAsOfMs)));
     if (best < 0) return null;
-    const as_of = Math.min(now.bootUs, best);
-    const lifeUs = beat.max_staleness_ms * 1000;
-    return { asOfUs: as_of, untilUs: as_of + lifeUs - driftOf(lifeUs), jumps: now.jumps, maxStalenessMs: beat.max_staleness_ms };
+    const startUs = Math.min(now.bootUs, best);
+    const durationUs = heartbeat.max_staleness_ms * 1000;
+    return { asOfUs: startUs, untilUs: startUs + durationUs - maxDrift(durationUs), jumps: now.jumps, maxStalenessMs: heartbeat.max_staleness_ms };
   }
 }
 
-function isYoung(anchor: Anchor, now: Reading): boolean {
-  return anchor.asked.jumps === now.jumps && now.bootUs - anchor.asked.bootUs <= ANCHOR_LIFE_US;
+function isAnchorValid(anchor: Anchor, now: ClockReading): boolean {
+  return anchor.sentAt.jumps === now.jumps && now.bootUs - anchor.sentAt.bootUs <= ANCHOR_TTL_US;
 }
 
 /** The moment of our clock up to which the node knew everything. */
-function asOfUs(anchor: Anchor, knewMs: number): number {
-  const sinceUs = (knewMs - anchor.t_ms) * 1000;
-  return anchor.asked.bootUs + sinceUs - driftOf(Math.abs(sinceUs));
+function toLocalTimeUs(anchor: Anchor, nodeAsOfMs: number): number {
+  const elapsedUs = (nodeAsOfMs - anchor.t_ms) * 1000;
+  return anchor.sentAt.bootUs + elapsedUs - maxDrift(Math.abs(elapsedUs));
 }

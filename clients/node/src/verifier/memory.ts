@@ -4,17 +4,17 @@
  * The memory is bounded. When it is full, the caller must stop renewing the lease, so that a verifier with incomplete
  * state accepts no JWTs.
  */
-import type { Reading } from "./clock.js";
-import { driftOf } from "./freshness.js";
+import type { ClockReading } from "./clock.js";
+import { maxDrift } from "./freshness.js";
 import type { Claims } from "./tokens/jwt.js";
 
 /** More than the 2,000,000 that a node keeps, because a verifier keeps each a little longer. */
 const REVOCATIONS_MAX = 3_000_000;
 /** How many revocations one sweep looks at, so that it takes less than a millisecond. */
-const SWEPT_AT_ONCE = 2_000;
+const SWEEP_BATCH_SIZE = 2_000;
 
 /** A revocation from the feed. */
-export type Revocation = { readonly keepMs: number } & (
+export type Revocation = { readonly retentionMs: number } & (
   | { readonly scope: "session"; readonly sessionId: string }
   | { readonly scope: "user"; readonly userId: string; readonly revBelow: number; readonly except: string | null }
   | { readonly scope: "all"; readonly revBelow: number }
@@ -23,18 +23,18 @@ export type Revocation = { readonly keepMs: number } & (
 );
 
 /** Why a JWT is no longer accepted. */
-export type Ending = "session_revoked" | "session_changed";
+export type RevocationReason = "session_revoked" | "session_changed";
 
-interface Kept {
+interface ExpiringEntry {
   /** When to forget the entry: our clock, in microseconds. */
   untilUs: number;
 }
 
 /** An entry, and where it is. */
-type Place = readonly [entries: Map<string, Kept>, key: string, entry: Kept];
+type EntryLocation = readonly [entries: Map<string, ExpiringEntry>, key: string, entry: ExpiringEntry];
 
 /** The highest cutoff of a user: it ends every session below it but one. */
-interface Cutoff extends Kept {
+interface Cutoff extends ExpiringEntry {
   revBelow: number;
   except: string | null;
   /** If the excepted session began below this index, it has ended too. */
@@ -42,19 +42,19 @@ interface Cutoff extends Kept {
 }
 
 /** The stored revocations. */
-export class Memory {
-  readonly #max: number;
-  readonly #sessions = new Map<string, Kept>();
-  readonly #changes = new Map<string, Kept & { below: number }>();
+export class RevocationStore {
+  readonly #capacity: number;
+  readonly #sessions = new Map<string, ExpiringEntry>();
+  readonly #changes = new Map<string, ExpiringEntry & { below: number }>();
   readonly #users = new Map<string, Cutoff>();
-  readonly #all = new Map<string, Kept & { below: number }>();
-  readonly #kids = new Map<string, Kept>();
-  #sweeper: Generator<Place, void, undefined> | null = null;
+  readonly #all = new Map<string, ExpiringEntry & { below: number }>();
+  readonly #kids = new Map<string, ExpiringEntry>();
+  #sweeper: Generator<EntryLocation, void, undefined> | null = null;
   /** Incremented for each stored revocation. A lookup's result cannot change while this value is unchanged. */
-  news = 0;
+  version = 0;
 
-  constructor(max = REVOCATIONS_MAX) {
-    this.#max = max;
+  constructor(capacity = REVOCATIONS_MAX) {
+    this.#capacity = capacity;
   }
 
   /** How many revocations are stored. Those of one session, user or key count as one. */
@@ -63,10 +63,10 @@ export class Memory {
   }
 
   /** Stores a revocation that was received at `now`. Returns `false` if there is no room for it. */
-  add(revocation: Revocation, now: Reading): boolean {
-    const keepUs = revocation.keepMs * 1000;
-    const untilUs = now.bootUs + keepUs + driftOf(keepUs);
-    this.news++;
+  add(revocation: Revocation, now: ClockReading): boolean {
+    const retentionUs = revocation.retentionMs * 1000;
+    const untilUs = now.bootUs + retentionUs + maxDrift(retentionUs);
+    this.version++;
     switch (revocation.scope) {
       case "session":
         return this.#put(this.#sessions, revocation.sessionId, { untilUs });
@@ -76,7 +76,7 @@ export class Memory {
       }
       case "user": {
         const { revBelow, except } = revocation;
-        return this.#put(this.#users, revocation.userId, { untilUs, ...joinCutoffs(this.#users.get(revocation.userId), revBelow, except) });
+        return this.#put(this.#users, revocation.userId, { untilUs, ...mergeCutoffs(this.#users.get(revocation.userId), revBelow, except) });
       }
       case "all":
         return this.#put(this.#all, "all", { untilUs, below: Math.max(revocation.revBelow, this.#all.get("all")?.below ?? 0) });
@@ -85,10 +85,10 @@ export class Memory {
     }
   }
 
-  #put<Entry extends Kept>(entries: Map<string, Entry>, key: string, entry: Entry): boolean {
-    const known = entries.get(key);
-    if (known === undefined && this.size >= this.#max) return false;
-    entries.set(key, { ...entry, untilUs: Math.max(entry.untilUs, known?.untilUs ?? 0) });
+  #put<Entry extends ExpiringEntry>(entries: Map<string, Entry>, key: string, entry: Entry): boolean {
+    const existing = entries.get(key);
+    if (existing === undefined && this.size >= this.#capacity) return false;
+    entries.set(key, { ...entry, untilUs: Math.max(entry.untilUs, existing?.untilUs ?? 0) });
     return true;
   }
 
@@ -98,7 +98,7 @@ export class Memory {
   }
 
   /** What has ended a JWT with these claims, or `null`. */
-  ending(claims: Claims): Ending | null {
+  revocationReason(claims: Claims): RevocationReason | null {
     if (this.#sessions.has(claims.sid) || claims.rev < (this.#all.get("all")?.below ?? 0)) return "session_revoked";
     const cutoff = this.#users.get(claims.sub);
     if (cutoff !== undefined && claims.rev < cutoff.revBelow && (claims.sid !== cutoff.except || claims.rev < cutoff.floor)) return "session_revoked";
@@ -111,10 +111,10 @@ export class Memory {
    * retained while the cluster publishes it, because an attacker who has the key can sign JWTs with any expiration
    * time.
    */
-  sweep(now: Reading, beyondMs: number, isPublished: (kid: string) => boolean, count = SWEPT_AT_ONCE): void {
-    const overUs = now.bootUs - beyondMs * 1000;
+  sweep(now: ClockReading, graceMs: number, isPublished: (kid: string) => boolean, count = SWEEP_BATCH_SIZE): void {
+    const cutoffUs = now.bootUs - graceMs * 1000;
     const sweeper = (this.#sweeper ??= this.#entries());
-    for (let looked = 0; looked < count; looked++) {
+    for (let scanned = 0; scanned < count; scanned++) {
       const next = sweeper.next();
       if (next.done === true) {
         this.#sweeper = null;
@@ -122,11 +122,11 @@ export class Memory {
       }
       const [entries, key, entry] = next.value;
       const isNeeded = entries === this.#kids && isPublished(key);
-      if (entry.untilUs <= overUs && !isNeeded) entries.delete(key);
+      if (entry.untilUs <= cutoffUs && !isNeeded) entries.delete(key);
     }
   }
 
-  *#entries(): Generator<Place, void, undefined> {
+  *#entries(): Generator<EntryLocation, void, undefined> {
     for (const entries of [this.#kids, this.#all, this.#users, this.#changes, this.#sessions]) {
       for (const [key, entry] of entries) yield [entries, key, entry];
     }
@@ -135,7 +135,7 @@ export class Memory {
   /** Deletes everything, because it belongs to another cluster. */
   clear(): void {
     for (const entries of [this.#sessions, this.#changes, this.#users, this.#all, this.#kids]) entries.clear();
-    this.news++;
+    this.version++;
   }
 }
 
@@ -143,8 +143,8 @@ export class Memory {
  * Merges an additional cutoff into a user's existing ones. The highest cutoff applies, and the floor summarizes the
  * rest.
  */
-function joinCutoffs(known: Cutoff | undefined, revBelow: number, except: string | null): Omit<Cutoff, "untilUs"> {
-  if (known === undefined) return { revBelow, except, floor: 0 };
-  if (revBelow > known.revBelow) return { revBelow, except, floor: except !== null && except === known.except ? known.floor : known.revBelow };
-  return { revBelow: known.revBelow, except: known.except, floor: except !== null && except === known.except ? known.floor : Math.max(known.floor, revBelow) };
+function mergeCutoffs(existing: Cutoff | undefined, revBelow: number, except: string | null): Omit<Cutoff, "untilUs"> {
+  if (existing === undefined) return { revBelow, except, floor: 0 };
+  if (revBelow > existing.revBelow) return { revBelow, except, floor: except !== null && except === existing.except ? existing.floor : existing.revBelow };
+  return { revBelow: existing.revBelow, except: existing.except, floor: except !== null && except === existing.except ? existing.floor : Math.max(existing.floor, revBelow) };
 }

@@ -18,7 +18,7 @@ const KID = Symbol("kid");
 /** The session of claims that the key `kid` has signed. */
 export function verifiedSession(claims: Claims, kid: string): VerifiedSession {
   Object.defineProperty(claims, KID, { value: kid });
-  return Object.freeze({ userId: claims.sub, sessionId: claims.sid, claims: freeze(claims), expiresAt: new Date(claims.exp * 1000) });
+  return Object.freeze({ userId: claims.sub, sessionId: claims.sid, claims: deepFreeze(claims), expiresAt: new Date(claims.exp * 1000) });
 }
 
 /** The key that signed the JWT of these claims, or `undefined` if they are not from a verifier. */
@@ -26,9 +26,9 @@ export function kidOf(claims: Claims): string | undefined {
   return (claims as { readonly [KID]?: string })[KID];
 }
 
-function freeze<T>(value: T): T {
+function deepFreeze<T>(value: T): T {
   if (typeof value === "object" && value !== null) {
-    Object.values(value).forEach(freeze);
+    Object.values(value).forEach(deepFreeze);
     Object.freeze(value);
   }
   return value;

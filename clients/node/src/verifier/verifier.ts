@@ -1,7 +1,7 @@
 import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
-import { standIn } from "../stand-in.js";
-import { Caller, KeyRefused } from "./network/caller.js";
+import { activeFakeCluster } from "../stand-in.js";
+import { FeedClient, ApiKeyRejected } from "./network/caller.js";
 import { SystemClock } from "./clock.js";
 import { Core } from "./core.js";
 import { Follower } from "./network/follower.js";
@@ -38,13 +38,13 @@ export interface VerifierStatus {
 export class Verifier {
   readonly #core: Core;
   readonly #watches: Watches;
-  readonly #caller: Caller;
+  readonly #client: FeedClient;
   readonly #follower: Follower;
   readonly #keyRefresher: KeyRefresher;
   readonly #closing = new AbortController();
   readonly #timeoutMs: number;
-  readonly #waiting = new Set<() => void>();
-  #problem: Error | null = null;
+  readonly #readyWaiters = new Set<() => void>();
+  #lastError: Error | null = null;
   #hasWarned = false;
 
   /** Throws if a setting is wrong, or if there is no API key. The key needs the scope `revocations:read`. */
@@ -52,30 +52,30 @@ export class Verifier {
     const resolved = resolveSettings(settings);
     const { issuers, audience, leewaySeconds, timeoutMs, nodes } = resolved;
     const { signal } = this.#closing;
-    const inMemory = standIn();
+    const fakeCluster = activeFakeCluster();
     this.#timeoutMs = timeoutMs;
-    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
+    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000 }, fakeCluster?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
-    this.#caller = new Caller(resolved, signal);
+    this.#client = new FeedClient(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
-    const changed = (): void => {
-      this.#changed();
+    const onChange = (): void => {
+      this.#onChange();
     };
     const events = {
-      connected: (): void => {
+      onConnect: (): void => {
         this.#hasWarned = false;
-        this.#keyRefresher.connected();
+        this.#keyRefresher.onConnect();
       },
-      left: (error: Error): void => {
-        this.#problem = error;
-        this.#warnIfRefused();
-        changed();
+      onDisconnect: (error: Error): void => {
+        this.#lastError = error;
+        this.#warnIfApiKeyRejected();
+        onChange();
       },
     };
-    this.#follower = new Follower({ core: this.#core, tracker, caller: this.#caller, heard: changed }, nodes, events, signal);
-    this.#keyRefresher = new KeyRefresher(this.#core, this.#caller, () => this.#follower.nodes.all, issuers.length === 0, changed);
-    if (inMemory !== null) {
-      inMemory.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, changed }, signal);
+    this.#follower = new Follower({ core: this.#core, tracker, client: this.#client, onRead: onChange }, nodes, events, signal);
+    this.#keyRefresher = new KeyRefresher(this.#core, this.#client, () => this.#follower.nodes.all, issuers.length === 0, onChange);
+    if (fakeCluster !== null) {
+      fakeCluster.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, onChange }, signal);
       return;
     }
     void this.#follower.run();
@@ -89,7 +89,7 @@ export class Verifier {
 
   /** The current status. */
   get status(): VerifierStatus {
-    return { fresh: this.#core.isReady, node: this.#follower.following?.origin ?? null, problem: this.#problem?.message ?? null };
+    return { fresh: this.#core.isReady, node: this.#follower.currentNode?.origin ?? null, problem: this.#lastError?.message ?? null };
   }
 
   /**
@@ -98,21 +98,21 @@ export class Verifier {
    */
   async ready({ timeout = this.#timeoutMs }: { timeout?: number | undefined } = {}): Promise<void> {
     await new Promise<void>((resolve, reject) => {
-      const end = (error: CurfewError | null): void => {
+      const settle = (error: CurfewError | null): void => {
         clearTimeout(timer);
-        this.#waiting.delete(look);
+        this.#readyWaiters.delete(checkReady);
         if (error === null) resolve();
         else reject(error);
       };
-      const look = (): void => {
-        if (this.#core.isReady) end(null);
-        else if (this.#follower.nodes.isKeyRefused || this.#closing.signal.aborted) end(this.#whyStale(0));
+      const checkReady = (): void => {
+        if (this.#core.isReady) settle(null);
+        else if (this.#follower.nodes.isApiKeyRejected || this.#closing.signal.aborted) settle(this.#notReadyError(0));
       };
       const timer = setTimeout(() => {
-        end(this.#whyStale(timeout));
+        settle(this.#notReadyError(timeout));
       }, timeout);
-      this.#waiting.add(look);
-      look();
+      this.#readyWaiters.add(checkReady);
+      checkReady();
     });
   }
 
@@ -121,7 +121,7 @@ export class Verifier {
     try {
       return this.#core.verify(jwt);
     } finally {
-      if (this.#core.keyRequests.isDue) this.#keyRefresher.wake();
+      if (this.#core.keyFetch.isDue) this.#keyRefresher.wake();
     }
   }
 
@@ -140,34 +140,34 @@ export class Verifier {
     this.#closing.abort();
     this.#core.clear();
     this.#watches.close();
-    this.#caller.close();
-    this.#changed();
+    this.#client.close();
+    this.#onChange();
   }
 
   [Symbol.dispose](): void {
     this.close();
   }
 
-  #changed(): void {
+  #onChange(): void {
     this.#keyRefresher.wake();
-    for (const look of this.#waiting) look();
+    for (const checkReady of this.#readyWaiters) checkReady();
   }
 
   /** An application may never call `ready`. Without the warning, it would not learn why no revocation arrives. */
-  #warnIfRefused(): void {
-    if (this.#hasWarned || !(this.#problem instanceof KeyRefused) || !this.#follower.nodes.isKeyRefused) return;
+  #warnIfApiKeyRejected(): void {
+    if (this.#hasWarned || !(this.#lastError instanceof ApiKeyRejected) || !this.#follower.nodes.isApiKeyRejected) return;
     this.#hasWarned = true;
-    process.emitWarning(this.#whyStale(0));
+    process.emitWarning(this.#notReadyError(0));
   }
 
-  #whyStale(afterMs: number): CurfewError {
-    const problem = this.#problem;
-    if (problem instanceof KeyRefused) {
+  #notReadyError(afterMs: number): CurfewError {
+    const problem = this.#lastError;
+    if (problem instanceof ApiKeyRejected) {
       const [code, status] = problem.status === 403 ? ["insufficient_scope", 403] : ["api_key_invalid", 401];
       return new ApiKeyRefused(`the nodes rejected the API key: ${problem.message}`, { code, status, cause: problem });
     }
-    const why = this.#closing.signal.aborted ? "the verifier is closed" : `the verifier is not fresh after ${afterMs} ms`;
-    const last = problem === null ? "" : `; the last node failed because ${problem.message}`;
-    return new Unavailable(why + last, { code: "verifier_stale", status: 503, retryAfter: 1, cause: problem ?? undefined });
+    const reason = this.#closing.signal.aborted ? "the verifier is closed" : `the verifier is not fresh after ${afterMs} ms`;
+    const detail = problem === null ? "" : `; the last node failed because ${problem.message}`;
+    return new Unavailable(reason + detail, { code: "verifier_stale", status: 503, retryAfter: 1, cause: problem ?? undefined });
   }
 }

@@ -1,8 +1,8 @@
 /** Notifies callers when the session of an accepted JWT is revoked. */
 import type { RefusedCode } from "../errors.js";
-import type { Memory, Revocation } from "./memory.js";
+import type { RevocationStore, Revocation } from "./memory.js";
 import { kidOf, type VerifiedSession } from "./session.js";
-import type { News } from "./feed/tracker.js";
+import type { FeedListener } from "./feed/tracker.js";
 
 /** The maximum number of open watches. Additional watches end immediately. */
 const WATCHES_MAX = 200_000;
@@ -23,19 +23,19 @@ interface Watch {
 }
 
 /** What watches need to know of the verifier. */
-export interface WatchedCore {
-  readonly memory: Memory;
+export interface VerifierState {
+  readonly revocations: RevocationStore;
   hasExpired(session: VerifiedSession): boolean;
 }
 
-export class Watches implements News {
-  readonly #core: WatchedCore;
+export class Watches implements FeedListener {
+  readonly #core: VerifierState;
   readonly #watches = new Set<Watch>();
   readonly #bySession = new Map<string, Set<Watch>>();
   readonly #byUser = new Map<string, Set<Watch>>();
   #isClosed = false;
 
-  constructor(core: WatchedCore) {
+  constructor(core: VerifierState) {
     this.#core = core;
   }
 
@@ -53,10 +53,10 @@ export class Watches implements News {
     };
   }
 
-  revoked(revocations: readonly Revocation[]): void {
+  onRevocations(revocations: readonly Revocation[]): void {
     for (const revocation of revocations) {
       const code = revocation.scope === "key" ? "token_invalid" : "session_revoked";
-      for (const watch of this.#candidates(revocation)) if (ends(revocation, watch.session)) this.#end(watch, code);
+      for (const watch of this.#candidates(revocation)) if (appliesTo(revocation, watch.session)) this.#end(watch, code);
     }
   }
 
@@ -67,12 +67,12 @@ export class Watches implements News {
   }
 
   /** A revocation that is not in the list was deleted, which happens only after its JWTs have expired. */
-  listed(): void {
+  onListComplete(): void {
     for (const watch of this.#watches) this.#check(watch);
   }
 
   /** All sessions from the previous cluster are now invalid. */
-  anotherCluster(): void {
+  onClusterChange(): void {
     for (const watch of this.#watches) this.#end(watch, "session_revoked");
   }
 
@@ -84,9 +84,9 @@ export class Watches implements News {
 
   /** Looks for what has ended a session before this moment. */
   #check(watch: Watch): void {
-    const { memory } = this.#core;
-    if (memory.ending(watch.session.claims) === "session_revoked") this.#end(watch, "session_revoked");
-    else if (memory.isWithdrawn(kidOf(watch.session.claims) ?? "")) this.#end(watch, "token_invalid");
+    const { revocations } = this.#core;
+    if (revocations.revocationReason(watch.session.claims) === "session_revoked") this.#end(watch, "session_revoked");
+    else if (revocations.isWithdrawn(kidOf(watch.session.claims) ?? "")) this.#end(watch, "token_invalid");
     else if (this.#core.hasExpired(watch.session)) this.#end(watch, "token_expired");
   }
 
@@ -105,7 +105,7 @@ export class Watches implements News {
   }
 }
 
-function ends(revocation: Revocation, { claims }: VerifiedSession): boolean {
+function appliesTo(revocation: Revocation, { claims }: VerifiedSession): boolean {
   switch (revocation.scope) {
     case "session":
       return claims.sid === revocation.sessionId;

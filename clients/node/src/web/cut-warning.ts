@@ -2,17 +2,17 @@ const REMEDY = "so a download that is interrupted when its session ends looks co
 const warned = new Set<string>();
 
 /** Says once in a process that the client cannot see the cut of a download. */
-function warn(cause: string, remedy = ""): void {
+function warnOnce(cause: string, remedy = ""): void {
   if (warned.has(cause)) return;
   warned.add(cause);
   process.emitWarning(`${cause}, ${REMEDY}${remedy}`);
 }
 
 export function warnAboutRuntime(): void {
-  if ("bun" in process.versions) warn("Bun cannot abort a response");
+  if ("bun" in process.versions) warnOnce("Bun cannot abort a response");
 }
 
 /** HTTP/1.0 has no chunks. Only the reset of a plain TCP connection breaks its body. */
 export function warnAboutMissingReset(server: string): void {
-  warn(`over HTTP/1.0, ${server} cannot reset a connection`, "; or in nginx, set `proxy_http_version 1.1` and `proxy_set_header Connection \"\"`");
+  warnOnce(`over HTTP/1.0, ${server} cannot reset a connection`, "; or in nginx, set `proxy_http_version 1.1` and `proxy_set_header Connection \"\"`");
 }

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { createHash } from "../builtins.js";
 import { type CurfewError, RequestRefused } from "../errors.js";
-import { type Answer, forUser } from "../problem.js";
+import { type Answer, toUserError } from "../problem.js";
 import type { Device } from "./devices.js";
 import { redirect } from "./guard.js";
 import { isFetchRequest } from "./request.js";
@@ -22,13 +22,13 @@ export async function devicesPage(session: RequestSession, request: IncomingMess
   if (session.userId === null && options.loginPage !== undefined && !wantsJson) return redirect(options.loginPage);
   session.require();
   if (request.method === "POST") {
-    const end = new URL(request.url ?? "", "http://localhost").searchParams.get("end") ?? "";
-    if (end !== "others" && !end.startsWith("ses_")) throw forUser(badRequest());
-    await session.endDevice(end === "others" ? { others: true } : { session_id: end });
+    const target = new URL(request.url ?? "", "http://localhost").searchParams.get("end") ?? "";
+    if (target !== "others" && !target.startsWith("ses_")) throw toUserError(badRequest());
+    await session.endDevice(target === "others" ? { others: true } : { session_id: target });
     if (!wantsJson) return redirect(session.userId === null ? (options.loginPage ?? "/") : "?");
   }
   const devices = session.userId === null ? [] : await session.devices();
-  return wantsJson ? answer("application/json", JSON.stringify({ devices })) : answer("text/html; charset=utf-8", page(devices));
+  return wantsJson ? okResponse("application/json", JSON.stringify({ devices })) : okResponse("text/html; charset=utf-8", renderPage(devices));
 }
 
 function badRequest(): CurfewError {
@@ -41,8 +41,8 @@ function headerOf(request: IncomingMessage | Request, name: string): string {
   return String(value ?? "");
 }
 
-function answer(type: string, body: string): Answer {
-  return { status: 200, headers: { "content-type": type, "cache-control": "no-store", "content-security-policy": POLICY }, body };
+function okResponse(type: string, body: string): Answer {
+  return { status: 200, headers: { "content-type": type, "cache-control": "no-store", "content-security-policy": CONTENT_SECURITY_POLICY }, body };
 }
 
 const STYLE = `
@@ -57,11 +57,11 @@ p { margin: 0; overflow-wrap: anywhere; }
 button { min-height: 2.75rem; padding: 0 1rem; font: inherit; }`;
 
 const STYLE_HASH = createHash("sha256").update(STYLE).digest("base64");
-const POLICY = `default-src 'none'; style-src 'sha256-${STYLE_HASH}'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'`;
+const CONTENT_SECURITY_POLICY = `default-src 'none'; style-src 'sha256-${STYLE_HASH}'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'`;
 
-function page(devices: readonly Device[]): string {
+function renderPage(devices: readonly Device[]): string {
   const others = devices.filter(({ current }) => !current).length;
-  const endOthers = others === 0 ? "" : form("others", "Log out all other devices");
+  const endOthers = others === 0 ? "" : renderForm("others", "Log out all other devices");
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -71,35 +71,35 @@ function page(devices: readonly Device[]): string {
 <main>
 <h1>Your devices</h1>
 <ul>
-${devices.map(item).join("\n")}
+${devices.map(renderDevice).join("\n")}
 </ul>
 ${endOthers}
 </main>
 </html>`;
 }
 
-function item(device: Device): string {
+function renderDevice(device: Device): string {
   const { actor, current, place, ip_address, last_seen_at } = device;
-  const known = actor ? "Support" : (device.device ?? "");
-  const name = known === "" ? "Unknown device" : escape(known);
-  const seen = current ? "This device" : `Last seen ${time(last_seen_at)}`;
-  const details = [actor?.reason, place, ip_address].flatMap((text) => (text ? escape(text) : []));
-  return `<li><div><h2>${name}</h2><p>${[seen, ...details].join(" · ")}</p></div>
-${form(device.session_id, "Log out", ` aria-label="Log out ${name}"`)}</li>`;
+  const label = actor ? "Support" : (device.device ?? "");
+  const name = label === "" ? "Unknown device" : escapeHtml(label);
+  const lastSeen = current ? "This device" : `Last seen ${renderTime(last_seen_at)}`;
+  const details = [actor?.reason, place, ip_address].flatMap((text) => (text ? escapeHtml(text) : []));
+  return `<li><div><h2>${name}</h2><p>${[lastSeen, ...details].join(" · ")}</p></div>
+${renderForm(device.session_id, "Log out", ` aria-label="Log out ${name}"`)}</li>`;
 }
 
 /** The form has no fields, so it needs no parser of bodies. */
-function form(end: string, text: string, attributes = ""): string {
-  return `<form method="post" enctype="text/plain" action="?end=${encodeURIComponent(end)}"><button${attributes}>${text}</button></form>`;
+function renderForm(target: string, text: string, attributes = ""): string {
+  return `<form method="post" enctype="text/plain" action="?end=${encodeURIComponent(target)}"><button${attributes}>${text}</button></form>`;
 }
 
 /** Without a script, the page does not know the time zone of the browser. */
-function time(at: string): string {
-  const text = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" }).format(new Date(at));
-  return `<time datetime="${escape(at)}">${text} UTC</time>`;
+function renderTime(timestamp: string): string {
+  const text = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" }).format(new Date(timestamp));
+  return `<time datetime="${escapeHtml(timestamp)}">${text} UTC</time>`;
 }
 
-function escape(text: string): string {
+function escapeHtml(text: string): string {
   const entities: Record<string, string> = { "&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#39;" };
   return text.replace(/[&<>"']/g, (character) => entities[character] ?? "");
 }

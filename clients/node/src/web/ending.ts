@@ -2,38 +2,38 @@
 import type { RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
 import { CurfewError, LoginRequired, RequestRefused } from "../errors.js";
-import type { Shown } from "./identity/identify.js";
+import type { PresentedCredential } from "./identity/identify.js";
 import { peekClaims } from "./identity/jwt.js";
-import { NEW_LOGIN } from "./identity/refusals.js";
+import { NEW_LOGIN_REASON } from "./identity/refusals.js";
 import type { Services } from "./services.js";
 
 /** Describes a refresh token as a credential to revoke. For that purpose, nodes accept it as a session token. */
-export function asShown(refreshToken: string): Shown {
+export function fromRefreshToken(refreshToken: string): PresentedCredential {
   return { credential: { kind: "token", value: refreshToken }, isCookie: true, state: "unknown", sessionId: null };
 }
 
 /** Ends each session that may be active, or throws. */
-export async function endShown(services: Services, shown: readonly Shown[], reason: string): Promise<void> {
-  const ended = new Set<string>();
-  for (const one of shown.filter(({ state }) => state !== "refused")) {
-    const key = one.sessionId ?? one.credential.value;
-    if (!ended.has(key)) await services.client.revoke({ ...nameOf(one), reason });
-    ended.add(key);
-    noteEnd(services, one, reason === NEW_LOGIN ? "replaced" : "logout");
+export async function revokePresented(services: Services, presented: readonly PresentedCredential[], reason: string): Promise<void> {
+  const revoked = new Set<string>();
+  for (const entry of presented.filter(({ state }) => state !== "rejected")) {
+    const key = entry.sessionId ?? entry.credential.value;
+    if (!revoked.has(key)) await services.client.revoke({ ...toRevokeRequest(entry), reason });
+    revoked.add(key);
+    recordRevocation(services, entry, reason === NEW_LOGIN_REASON ? "replaced" : "logout");
   }
 }
 
 /** Revokes the refresh cookies' sessions at logout. Returns the tokens that it kept because their user isn't the JWT's. */
-export async function endRefreshCookies(services: Services, shown: readonly Shown[], refusal: CurfewError | null, tokens: readonly string[]): Promise<string[]> {
-  const jwt = shown.find(({ credential }) => credential.kind === "jwt");
+export async function revokeRefreshCookies(services: Services, presented: readonly PresentedCredential[], rejection: CurfewError | null, tokens: readonly string[]): Promise<string[]> {
+  const jwt = presented.find(({ credential }) => credential.kind === "jwt");
   const caller = jwt && peekClaims(jwt.credential.value)?.sub;
   const kept: string[] = [];
   for (const token of tokens) {
     if (caller !== undefined && (await belongsToOtherUser(services, token, caller))) kept.push(token);
-    else await endShown(services, [asShown(token)], "logout");
+    else await revokePresented(services, [fromRefreshToken(token)], "logout");
   }
   // The logout now depends on the JWT alone, and an invalid one has revoked nothing.
-  if (kept.length > 0 && jwt?.state === "refused" && refusal !== null && !["session_revoked", "session_expired"].includes(refusal.code)) throw refusal;
+  if (kept.length > 0 && jwt?.state === "rejected" && rejection !== null && !["session_revoked", "session_expired"].includes(rejection.code)) throw rejection;
   return kept;
 }
 
@@ -55,16 +55,16 @@ async function belongsToOtherUser({ client }: Services, session_token: string, u
 /**
  * Revokes the sessions stored under an earlier cookie name, which would otherwise return if `domain` were changed back.
  */
-export async function endRetired({ client }: Services, tokens: readonly string[], reason: string): Promise<void> {
+export async function revokeRetired({ client }: Services, tokens: readonly string[], reason: string): Promise<void> {
   for (const session_token of tokens) await client.revoke({ session_token, reason });
 }
 
 /** Starts a session. The earlier one of the browser ends, but only if the node accepts the new one. */
-export async function startInPlaceOf(services: Services, shown: readonly Shown[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
+export async function replaceSession(services: Services, presented: readonly PresentedCredential[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
   const { client } = services;
-  const cookies = shown.filter(({ isCookie, state }) => isCookie && state !== "refused");
-  const earlier = cookies.length > 0 ? cookies : shown.filter(({ state }) => state === "active");
-  const [first, ...others] = earlier;
+  const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
+  const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
+  const [first, ...others] = previous;
   let started: StartedSession | null = null;
   if (first?.credential.kind === "token") {
     const replacing = { ...request, replaces_token: first.credential.value };
@@ -73,22 +73,22 @@ export async function startInPlaceOf(services: Services, shown: readonly Shown[]
       if (error instanceof RequestRefused && error.status === 400) return null;
       throw error;
     });
-    if (started !== null) noteEnd(services, first, "replaced");
+    if (started !== null) recordRevocation(services, first, "replaced");
   }
-  const left = started === null ? earlier : others;
+  const remaining = started === null ? previous : others;
   started ??= await client.start(request);
-  await endShown(services, left, NEW_LOGIN);
+  await revokePresented(services, remaining, NEW_LOGIN_REASON);
   // A request with a dead cookie may still be under way. Its response must not delete the new one.
-  for (const one of shown) if (one.isCookie && one.state === "refused") noteEnd(services, one, "replaced");
+  for (const entry of presented) if (entry.isCookie && entry.state === "rejected") recordRevocation(services, entry, "replaced");
   return started;
 }
 
-function nameOf({ sessionId, credential: { kind, value } }: Shown): RevokeRequest {
+function toRevokeRequest({ sessionId, credential: { kind, value } }: PresentedCredential): RevokeRequest {
   if (sessionId !== null) return { session_id: sessionId };
   return kind === "token" ? { session_token: value } : { session_jwt: value };
 }
 
-function noteEnd({ checker }: Services, { credential, sessionId }: Shown, how: "logout" | "replaced"): void {
-  if (credential.kind === "token") checker.noteEnd(credential.value, how);
-  if (sessionId !== null) checker.noteEnd(sessionId, how);
+function recordRevocation({ checker }: Services, { credential, sessionId }: PresentedCredential, reason: "logout" | "replaced"): void {
+  if (credential.kind === "token") checker.recordRevocation(credential.value, reason);
+  if (sessionId !== null) checker.recordRevocation(sessionId, reason);
 }

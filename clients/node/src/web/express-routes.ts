@@ -21,36 +21,36 @@ export interface ExpressApp {
 const MAY_CALL_NEXT = /^[^)]*(?:=(?!>)|\.\.\.)|\b(?:next|arguments)\b/;
 
 const guards = new WeakSet<object>();
-let guardsMade = 0;
+let guardCount = 0;
 /** For each application that has passed, the number of guards and layers at that time. */
 const checked = new WeakMap<ExpressApp, number>();
 
 /** Notes a middleware that `requireLogin` has made. */
-export function noteGuard(guard: object): void {
+export function registerGuard(guard: object): void {
   guards.add(guard);
-  guardsMade += 1;
+  guardCount += 1;
 }
 
 /** Throws if a guard is behind a handler that takes no `next`. Only a new guard or layer repeats a check that has passed. */
-export function refuseUnreachableGuards(app: ExpressApp): void {
+export function assertGuardsReachable(app: ExpressApp): void {
   const layers = (app._router ?? app.router)?.stack ?? [];
-  const count = guardsMade + layers.length;
+  const count = guardCount + layers.length;
   if (checked.get(app) === count) return;
   checkRouter(layers);
   checked.set(app, count);
 }
 
 function checkRouter(layers: readonly Layer[]): void {
-  const forAllPaths = layers.filter(({ handle, slash, regexp }) => guards.has(handle) || (slash ?? regexp?.fast_slash));
-  checkOrder(forAllPaths, "the handler of `use`");
+  const globalLayers = layers.filter(({ handle, slash, regexp }) => guards.has(handle) || (slash ?? regexp?.fast_slash));
+  checkOrder(globalLayers, "the handler of `use`");
   for (const { handle, route } of layers) {
     if (route === undefined) checkRouter(handle.stack ?? []);
     else checkOrder(route.stack, String(route.path));
   }
 }
 
-function checkOrder(layers: readonly Layer[], place: string): void {
-  if (layers.some(isUnreachableGuard)) throw new SettingsError(`requireLogin does not guard ${place}; put it before the handler`);
+function checkOrder(layers: readonly Layer[], location: string): void {
+  if (layers.some(isUnreachableGuard)) throw new SettingsError(`requireLogin does not guard ${location}; put it before the handler`);
 }
 
 function isUnreachableGuard(layer: Layer, index: number, layers: readonly Layer[]): boolean {

@@ -1,5 +1,5 @@
 import { CurfewError, SettingsError } from "../errors.js";
-import { type Answer, report } from "../problem.js";
+import { type Answer, reportProblem } from "../problem.js";
 import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
@@ -26,14 +26,14 @@ export function makeGuard(options: GuardOptions): Guard {
       session.require(stepUp);
       return null;
     } catch (error) {
-      if (error instanceof CurfewError) return report(error);
+      if (error instanceof CurfewError) return reportProblem(error);
       throw error;
     }
   };
 }
 
 /** Nest 10 skips a global guard without `canActivate`. This gives each function one that lets no request pass. */
-export function refuseAsGuardOfNest(guard: object): void {
+export function preventUseAsNestGuard(guard: object): void {
   Object.assign(guard, {
     canActivate: (): never => {
       throw new SettingsError("this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses");

@@ -1,13 +1,13 @@
 /** How the session affects a response's status and headers, in every framework. */
 import type { CurfewError } from "../errors.js";
-import { headersOf } from "../problem.js";
-import { type Cookie, setCookie } from "./cookies/cookies.js";
+import { errorHeaders } from "../problem.js";
+import { type Cookie, serializeCookie } from "./cookies/cookies.js";
 
 /** The time that a download or a WebSocket has to finish after its session has ended. An event stream has none. */
-export const FINISH_MS = 1000;
+export const GRACE_PERIOD_MS = 1000;
 
 /** A CDN or nginx obeys these in place of `Cache-Control`. */
-const OTHER_CACHE_HEADERS = ["cdn-cache-control", "cloudflare-cdn-cache-control", "vercel-cdn-cache-control", "surrogate-control", "x-accel-expires"];
+const CDN_CACHE_HEADERS = ["cdn-cache-control", "cloudflare-cdn-cache-control", "vercel-cdn-cache-control", "surrogate-control", "x-accel-expires"];
 /** They describe a body. When a problem document takes its place, they are wrong. */
 export const BODY_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range", "etag", "last-modified"];
 
@@ -27,7 +27,7 @@ export interface HeadChanges {
 }
 
 /** What has happened in the handler. */
-interface Use {
+interface SessionUsage {
   readonly cookies: readonly Cookie[];
   /** Whether the response changes a cookie or contains a token, in which case no cache may store it. */
   readonly hasCredential: boolean;
@@ -36,19 +36,19 @@ interface Use {
   readonly error: CurfewError | null;
 }
 
-export function headChanges({ status, header }: Head, { cookies, hasCredential, wasRead, hadUser, error }: Use): HeadChanges {
+export function headChanges({ status, header }: Head, { cookies, hasCredential, wasRead, hadUser, error }: SessionUsage): HeadChanges {
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
-  if (wasRead) headers.vary = withSession(header("vary"));
+  if (wasRead) headers.vary = varyOnCredentials(header("vary"));
   if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? "")) headers["cache-control"] = asPrivate(cacheControl);
   if (error !== null && (status === 500 || status === error.status)) {
-    for (const [name, value] of Object.entries(headersOf(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
+    for (const [name, value] of Object.entries(errorHeaders(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
   }
   if (hasCredential) {
     headers["cache-control"] = "no-store";
-    for (const name of OTHER_CACHE_HEADERS) headers[name] = null;
+    for (const name of CDN_CACHE_HEADERS) headers[name] = null;
   }
-  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookies: cookies.map(setCookie) };
+  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookies: cookies.map(serializeCookie) };
 }
 
 /** Whether the application means a response for shared caches. One that has not read the session needs no `public` for that. */
@@ -70,9 +70,9 @@ function splitList(header: string | null): string[] {
   return (header ?? "").split(",").map((item) => item.trim()).filter(Boolean);
 }
 
-function withSession(vary: string | null): string {
+function varyOnCredentials(vary: string | null): string {
   const names = splitList(vary);
   if (names.includes("*")) return "*";
-  const missing = ["Cookie", "Authorization"].filter((own) => !names.some((name) => name.toLowerCase() === own.toLowerCase()));
+  const missing = ["Cookie", "Authorization"].filter((required) => !names.some((name) => name.toLowerCase() === required.toLowerCase()));
   return [...names, ...missing].join(", ");
 }

@@ -1,19 +1,19 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
-import { idTokenMember } from "../client/id-token.js";
+import { idTokenField } from "../client/id-token.js";
 import { CurfewError, LoginRequired, Refused, Unavailable } from "../errors.js";
 import type { Claims } from "../index.js";
-import { CrossSiteRequest, forUser, fromRefused } from "../problem.js";
-import { checkMembers } from "./arguments.js";
+import { CrossSiteRequest, toUserError, fromRefused } from "../problem.js";
+import { checkOptions } from "./arguments.js";
 import type { ActiveSession, Login } from "./identity/checker.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
-import { type Device, deviceAttributes, endDevices, listDevices } from "./devices.js";
-import { asShown, endRefreshCookies, endRetired, endShown, startInPlaceOf } from "./ending.js";
-import type { Identity, Shown } from "./identity/identify.js";
+import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
+import { fromRefreshToken, revokeRefreshCookies, revokeRetired, revokePresented, replaceSession } from "./ending.js";
+import type { Identity, PresentedCredential } from "./identity/identify.js";
 import { readJwt } from "./identity/jwt.js";
-import { keyOf } from "./identity/jwt-memory.js";
-import { NEW_LOGIN } from "./identity/refusals.js";
+import { cacheKey } from "./identity/jwt-memory.js";
+import { NEW_LOGIN_REASON } from "./identity/refusals.js";
 import type { WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
@@ -53,9 +53,9 @@ export class RequestSession {
   readonly #cookies: CookieState;
   #login: Login | null;
   /** The credentials of the request, with those that have not logged it in. */
-  #shown: readonly Shown[];
+  #presented: readonly PresentedCredential[];
   /** Why nobody is logged in, if the request has brought a credential. */
-  #refusal: CurfewError | null;
+  #rejection: CurfewError | null;
   /** The last error that the handler has got. It may be the cause of the response. */
   #error: CurfewError | null = null;
   #wasRead = false;
@@ -63,45 +63,45 @@ export class RequestSession {
   #hasIssuedTokens = false;
   #hadUser: boolean;
   /** Whether this is a connection that stays open. Until then, a request keeps its identity. */
-  #isOpen = false;
+  #isLongLived = false;
   #watch: SessionWatch | null = null;
   /** What the watch has seen last. */
   #renewed: Login | null = null;
   #ended: AbortController | null = null;
 
   /** Frameworks get it from `Sessions`. */
-  constructor(services: Services, request: WebRequest, cookies: CookieState, { login, refusal, shown }: Identity) {
+  constructor(services: Services, request: WebRequest, cookies: CookieState, { login, rejection, presented }: Identity) {
     this.#services = services;
     this.#request = request;
     this.#cookies = cookies;
     this.#login = login;
-    this.#refusal = refusal;
-    this.#shown = shown;
+    this.#rejection = rejection;
+    this.#presented = presented;
     this.#hadUser = login !== null;
   }
 
   /** The user who is logged in, or `null`. */
   get userId(): string | null {
-    return this.#read()?.session.userId ?? null;
+    return this.#readLogin()?.session.userId ?? null;
   }
 
   get sessionId(): string | null {
-    return this.#read()?.session.sessionId ?? null;
+    return this.#readLogin()?.session.sessionId ?? null;
   }
 
   /** The claims of the JWT, with those that the login has set, such as a role. */
   get claims(): Claims | null {
-    return this.#read()?.session.claims ?? null;
+    return this.#readLogin()?.session.claims ?? null;
   }
 
   /** The JWT, for requests to your other services. */
   get jwt(): string | null {
-    return this.#read()?.session.jwt ?? null;
+    return this.#readLogin()?.session.jwt ?? null;
   }
 
   /** The session token, for clients that keep no cookies. It is a secret: do not log it. */
   get sessionToken(): string | null {
-    const credential = this.#read()?.credential;
+    const credential = this.#readLogin()?.credential;
     return credential?.kind === "token" ? credential.value : null;
   }
 
@@ -110,7 +110,7 @@ export class RequestSession {
    * must keep its current token, and always in cookie mode. It is a secret: do not log it.
    */
   get refreshToken(): string | null {
-    return this.#cookies.refresh.forBody;
+    return this.#cookies.refresh.bodyToken;
   }
 
   /** The staff member who is impersonating the user, or `null`. */
@@ -122,7 +122,7 @@ export class RequestSession {
   /** A signal that aborts when the session ends. `userId` and `claims` keep their values. */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
-    if (this.#watch === null && !this.#ended.signal.aborted) this.#follow();
+    if (this.#watch === null && !this.#ended.signal.aborted) this.#startWatch();
     return this.#ended.signal;
   }
 
@@ -130,12 +130,12 @@ export class RequestSession {
   require(stepUp: StepUp = {}): void {
     const checked = readStepUp(stepUp);
     try {
-      const { claims, jwt } = this.#present().session;
+      const { claims, jwt } = this.#requireLogin().session;
       // No watch renews this JWT, and the verifier forgets a revocation after the JWT has expired.
-      if (this.#isOpen && this.#watch === null) this.#services.verifier.verify(jwt);
-      checkStepUp(claims, checked, () => this.#services.verifier.core.bestMs());
+      if (this.#isLongLived && this.#watch === null) this.#services.verifier.verify(jwt);
+      checkStepUp(claims, checked, () => this.#services.verifier.core.estimatedClusterTimeMs());
     } catch (error) {
-      throw this.#note(error instanceof Refused ? fromRefused(error) : error);
+      throw this.#recordError(error instanceof Refused ? fromRefused(error) : error);
     }
   }
 
@@ -144,34 +144,34 @@ export class RequestSession {
    * which prevents session fixation.
    */
   login(userId: string, options: LoginOptions = {}): Promise<void> {
-    return this.#do(async () => {
+    return this.#withErrorHandling(async () => {
       const { checker, client, crossSite, loginDefaults } = this.#services;
       if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
-      this.#cookies.check();
-      const { actor, factors = [], idToken, rotation, ...members } = options;
+      this.#cookies.assertWritable();
+      const { actor, factors = [], idToken, rotation, ...fields } = options;
       if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
       const { refresh } = this.#cookies;
-      const attributes = { ...deviceAttributes(this.#request), ...members.attributes, ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
-      const request = { ...loginDefaults, ...members, ...idTokenMember(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
-      const started = await this.#unwatched(() =>
+      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
+      const request = { ...loginDefaults, ...fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
+      const started = await this.#withoutWatch(() =>
         actor === undefined
-          ? startInPlaceOf(this.#services, [...this.#shown, ...refresh.revocable.map(asShown)], request)
-          : client.start({ ...request, actor: { session_token: this.#token(), reason: actor.reason } }),
+          ? replaceSession(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)], request)
+          : client.start({ ...request, actor: { session_token: this.#requireToken(), reason: actor.reason } }),
       );
-      if (members.audience == null) checker.checkAudience(started.session.audience);
-      await endRetired(this.#services, this.#cookies.retired, NEW_LOGIN);
+      if (fields.audience == null) checker.checkAudience(started.session.audience);
+      await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
         refresh.deliver(started.refresh_token, started.session);
-        this.#shown = [];
-        this.#enterRotating(readJwt(started.session_jwt));
+        this.#presented = [];
+        this.#setRotatingLogin(readJwt(started.session_jwt));
         return;
       }
-      this.#enter(started.session_token, checker.remember(started.session_token, started.session_jwt));
-      this.#shown = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
+      this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started.session_jwt));
+      this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
       this.#setCookie(started.session_token, started.session);
     });
   }
@@ -181,15 +181,15 @@ export class RequestSession {
    * client sent, and also return `refreshToken`.
    */
   refresh(token?: string | null): Promise<void> {
-    return this.#do(async () => {
+    return this.#withErrorHandling(async () => {
       const { checker, crossSite } = this.#services;
       // A refresh changes state even if the application serves it on a GET route.
       if (crossSite.isForged({ ...this.#request, method: "POST" })) throw new CrossSiteRequest();
-      this.#cookies.check();
+      this.#cookies.assertWritable();
       if (token == null) return this.#refreshFromCookie();
       const { active, successor } = await checker.refresh(readRefreshToken(token));
-      this.#cookies.refresh.forBody = successor;
-      this.#enterRotating(active);
+      this.#cookies.refresh.bodyToken = successor;
+      this.#setRotatingLogin(active);
     });
   }
 
@@ -198,34 +198,34 @@ export class RequestSession {
    * user's refresh cookie is left alone. In body mode, pass the client's `refreshToken`.
    */
   logout(options: { refreshToken?: string | null | undefined } = {}): Promise<void> {
-    return this.#do(() => {
-      checkMembers("logout", options, ["refreshToken"]);
-      if (options.refreshToken != null) this.#shown = [...this.#shown, asShown(readRefreshToken(options.refreshToken))];
-      return this.#end(null);
+    return this.#withErrorHandling(() => {
+      checkOptions("logout", options, ["refreshToken"]);
+      if (options.refreshToken != null) this.#presented = [...this.#presented, fromRefreshToken(readRefreshToken(options.refreshToken))];
+      return this.#logOut(null);
     });
   }
 
   /** Revokes the user's sessions on every device, or on every other device with `keepThis`. */
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
-    return this.#do(async () => {
-      checkMembers("logoutEverywhere", options, ["keepThis"]);
-      const { userId: user_id, sessionId } = this.#present().session;
+    return this.#withErrorHandling(async () => {
+      checkOptions("logoutEverywhere", options, ["keepThis"]);
+      const { userId: user_id, sessionId } = this.#requireLogin().session;
       const reason = "logout everywhere";
       if (options.keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
-      else await this.#end({ user_id, reason });
+      else await this.#logOut({ user_id, reason });
     });
   }
 
   /** Extends the session and its cookie to this many seconds from now, unless they already last longer. */
   extend(seconds: number): Promise<void> {
-    return this.#do(async () => {
+    return this.#withErrorHandling(async () => {
       const { checker, client } = this.#services;
       if (typeof seconds !== "number") throw new TypeError("extend: pass the number of seconds");
-      const token = this.#token();
-      this.#cookies.check();
+      const token = this.#requireToken();
+      this.#cookies.assertWritable();
       const { session, session_jwt } = await client.authenticate({ session_token: token, extend_seconds: seconds });
       if (this.#isInCookie(session.session_id)) this.#setCookie(token, session);
-      this.#enter(token, checker.remember(token, session_jwt));
+      this.#setLogin(token, checker.cacheJwt(token, session_jwt));
     });
   }
 
@@ -241,19 +241,19 @@ export class RequestSession {
 
   /** @hidden Internal. Lists the devices on which the user is logged in, starting with the current one. */
   devices(): Promise<Device[]>;
-  devices(unwanted: unknown = {}): Promise<Device[]> {
-    return this.#do(() => {
-      checkMembers("devices", unwanted, []);
-      return listDevices(this.#services.client, this.#ownToken());
+  devices(unexpected: unknown = {}): Promise<Device[]> {
+    return this.#withErrorHandling(() => {
+      checkOptions("devices", unexpected, []);
+      return listDevices(this.#services.client, this.#requireUserToken());
     });
   }
 
   /** @hidden Internal. Logs the user out on one device, or on all others. */
   endDevice(which: { session_id: string } | { others: true }): Promise<void> {
-    return this.#do(async () => {
-      checkMembers("endDevice", which, ["session_id", "others"]);
+    return this.#withErrorHandling(async () => {
+      checkOptions("endDevice", which, ["session_id", "others"]);
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
-      await endDevices(this.#services.client, this.#ownToken(), which);
+      await revokeDevices(this.#services.client, this.#requireUserToken(), which);
     });
   }
 
@@ -261,8 +261,8 @@ export class RequestSession {
   cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
     const isShared = isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead);
     const token = this.#login?.credential.value;
-    if (this.#wasRead && !isShared && token !== undefined) this.#cookies.extend(token, () => this.#services.checker.cookieEnds.takeDue(keyOf(token)));
-    return this.#cookies.atBegin(isShared);
+    if (this.#wasRead && !isShared && token !== undefined) this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
+    return this.#cookies.finalize(isShared);
   }
 
   /** @internal Like `cookieAtBegin`, but includes the refresh cookie. */
@@ -291,7 +291,7 @@ export class RequestSession {
 
   /** @internal The connection stays open: its claims follow the session from here on. Calls `onEnd` after the end, also an earlier one. */
   stayOpen(onEnd: (reason: unknown) => void): void {
-    this.#isOpen = true;
+    this.#isLongLived = true;
     const { ended } = this;
     if (ended.aborted) onEnd(ended.reason);
     else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
@@ -299,7 +299,7 @@ export class RequestSession {
 
   /** @internal As `stayOpen`, for a connection that the adapter cannot reach, such as one of Socket.IO. Nothing would end a watch, so only `ended` starts one. */
   mayStayOpen(): void {
-    this.#isOpen = true;
+    this.#isLongLived = true;
   }
 
   /** Ends what `ended` needs. Adapters call it when the response or the connection is over. */
@@ -309,22 +309,22 @@ export class RequestSession {
   }
 
   #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
-    return this.#do(async () => {
-      checkMembers("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"]);
-      const { session } = this.#present();
-      if ("add_factor" in changes) this.#cookies.check();
-      const before = this.sessionToken;
+    return this.#withErrorHandling(async () => {
+      checkOptions("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"]);
+      const { session } = this.#requireLogin();
+      if ("add_factor" in changes) this.#cookies.assertWritable();
+      const previousToken = this.sessionToken;
       const changed = await this.#services.client.change(session.sessionId, changes as ChangeRequest);
       if (changed.refresh_token != null) return this.#finishStepUp(changed.refresh_token, changed.session);
-      const token = changed.session_token ?? before;
+      const token = changed.session_token ?? previousToken;
       if (token === null) return;
-      if (token !== before) {
-        if (before !== null) this.#services.checker.noteEnd(before, "replaced");
+      if (token !== previousToken) {
+        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced");
         // The old token no longer counts, so the browser gets the new one even if the next request fails.
         if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
-        this.#shown = this.#shown.map((it) => (it.sessionId === session.sessionId ? { ...it, credential: { kind: "token", value: token } } : it));
+        this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
       }
-      this.#enter(token, await this.#services.checker.reload(token));
+      this.#setLogin(token, await this.#services.checker.reload(token));
     });
   }
 
@@ -335,7 +335,7 @@ export class RequestSession {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
         if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
-        this.#enterRotating(active);
+        this.#setRotatingLogin(active);
         return;
       } catch (error) {
         if (!(error instanceof LoginRequired)) throw error;
@@ -352,115 +352,115 @@ export class RequestSession {
     try {
       const { active, successor } = await this.#services.checker.refresh(token);
       if (successor !== null) this.#cookies.refresh.deliver(successor, session);
-      this.#enterRotating(active);
+      this.#setRotatingLogin(active);
     } catch (error) {
       if (!(error instanceof Unavailable)) throw error;
     }
   }
 
-  #enterRotating(session: ActiveSession): void {
+  #setRotatingLogin(session: ActiveSession): void {
     this.#cookies.warnIfLate();
     this.#hasIssuedTokens = true;
-    this.#shown = [...this.#shown, { credential: { kind: "jwt", value: session.jwt }, isCookie: false, state: "active", sessionId: session.sessionId }];
-    this.#enter(null, session);
+    this.#presented = [...this.#presented, { credential: { kind: "jwt", value: session.jwt }, isCookie: false, state: "active", sessionId: session.sessionId }];
+    this.#setLogin(null, session);
   }
 
   #isInCookie(sessionId: string): boolean {
-    return this.#shown.some((it) => it.isCookie && it.sessionId === sessionId);
+    return this.#presented.some((entry) => entry.isCookie && entry.sessionId === sessionId);
   }
 
   #setCookie(token: string, session: SessionShape): void {
-    this.#services.checker.cookieEnds.noteSent(keyOf(token), session);
+    this.#services.checker.cookieExpiries.markSent(cacheKey(token), session);
     this.#cookies.set(token, session);
   }
 
-  #enter(token: string | null, session: ActiveSession): void {
+  #setLogin(token: string | null, session: ActiveSession): void {
     this.#login = { credential: token === null ? { kind: "jwt", value: session.jwt } : { kind: "token", value: token }, session };
     this.#hadUser = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
-    if (this.#ended !== null) this.#follow();
+    if (this.#ended !== null) this.#startWatch();
   }
 
   /** Ends the sessions of the request, after those that `revocation` names. */
-  async #end(revocation: RevokeRequest | null): Promise<void> {
-    this.#cookies.check();
+  async #logOut(revocation: RevokeRequest | null): Promise<void> {
+    this.#cookies.assertWritable();
     const { crossSite } = this.#services;
     const { found, retired, refresh } = this.#cookies;
-    if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.isBeyondLax(this.#request))) throw new CrossSiteRequest();
-    const kept = await this.#unwatched(async () => {
+    if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
+    const kept = await this.#withoutWatch(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
-      await endShown(this.#services, this.#shown, "logout");
-      await endRetired(this.#services, retired, "logout");
-      return endRefreshCookies(this.#services, this.#shown, this.#refusal, refresh.revocable);
+      await revokePresented(this.#services, this.#presented, "logout");
+      await revokeRetired(this.#services, retired, "logout");
+      return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
     });
-    [this.#login, this.#refusal, this.#shown, this.#wasRead] = [null, null, [], true];
+    [this.#login, this.#rejection, this.#presented, this.#wasRead] = [null, null, [], true];
     this.#cookies.remove();
     refresh.clear(kept);
-    if (this.#isOpen) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
+    if (this.#isLongLived) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 
   /** Runs an action that revokes the current session without aborting the response to this request. */
-  async #unwatched<Result>(action: () => Promise<Result>): Promise<Result> {
+  async #withoutWatch<Result>(action: () => Promise<Result>): Promise<Result> {
     const wasWatched = this.#watch !== null;
     this.close();
     try {
       return await action();
     } catch (error) {
-      if (wasWatched) this.#follow();
+      if (wasWatched) this.#startWatch();
       throw error;
     }
   }
 
-  #follow(): void {
+  #startWatch(): void {
     this.close();
     if (this.#login === null) return;
     const { credential } = this.#login;
     this.#watch = new SessionWatch(this.#services.checker, this.#services.verifier, this.#login, {
-      renewed: (session) => {
+      onRenew: (session) => {
         this.#renewed = { credential, session };
       },
-      ended: (reason) => this.#ended?.abort(reason),
+      onEnd: (reason) => this.#ended?.abort(reason),
     });
   }
 
-  #read(): Login | null {
+  #readLogin(): Login | null {
     this.#wasRead = true;
-    if (this.#isOpen && this.#login !== null && this.#renewed?.credential === this.#login.credential) this.#login = this.#renewed;
+    if (this.#isLongLived && this.#login !== null && this.#renewed?.credential === this.#login.credential) this.#login = this.#renewed;
     return this.#login;
   }
 
-  #present(): Login {
-    const login = this.#read();
-    if (this.#isOpen) this.#ended?.signal.throwIfAborted();
-    if (login === null) throw this.#refusal ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
-    const code = this.#isOpen && this.#watch === null ? this.#services.verifier.core.memory.ending(login.session.claims) : null;
+  #requireLogin(): Login {
+    const login = this.#readLogin();
+    if (this.#isLongLived) this.#ended?.signal.throwIfAborted();
+    if (login === null) throw this.#rejection ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
+    const code = this.#isLongLived && this.#watch === null ? this.#services.verifier.core.revocations.revocationReason(login.session.claims) : null;
     if (code !== null) throw new LoginRequired("the session has ended or changed; connect again", { code, status: 401 });
     return login;
   }
 
-  #token(): string {
-    this.#present();
+  #requireToken(): string {
+    this.#requireLogin();
     if (this.sessionToken !== null) return this.sessionToken;
     throw new LoginRequired("this needs the session token; the request has only a JWT", { code: "token_missing", status: 401 });
   }
 
   /** The node refuses a member of staff too, but with the code of an API key that lacks a scope. */
-  #ownToken(): string {
-    if (this.actor === null) return this.#token();
+  #requireUserToken(): string {
+    if (this.actor === null) return this.#requireToken();
     throw new CurfewError("this is an impersonation session; only the user may list and log out devices", { code: "insufficient_scope", status: 403 });
   }
 
-  async #do<Result>(action: () => Promise<Result>): Promise<Result> {
+  async #withErrorHandling<Result>(action: () => Promise<Result>): Promise<Result> {
     try {
       return await action();
     } catch (error) {
-      throw this.#note(error);
+      throw this.#recordError(error);
     }
   }
 
-  #note(error: unknown): unknown {
+  #recordError(error: unknown): unknown {
     if (!(error instanceof CurfewError)) return error;
-    this.#error = forUser(error);
+    this.#error = toUserError(error);
     return this.#error;
   }
 }

@@ -3,9 +3,9 @@ import type { Duplex } from "node:stream";
 import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
 import { CurfewError } from "../errors.js";
-import { forUser } from "../problem.js";
+import { toUserError } from "../problem.js";
 import { resolveSettings, type Settings } from "../settings.js";
-import { standIn } from "../stand-in.js";
+import { activeFakeCluster } from "../stand-in.js";
 import { Verifier } from "../verifier/verifier.js";
 import { SessionChecker } from "./identity/checker.js";
 import { CookieState, type WebResponse } from "./cookies/cookie-state.js";
@@ -22,7 +22,7 @@ import { type CookieSettings, SessionCookie } from "./cookies/session-cookie.js"
 import { mustBeAwaited } from "./unawaited.js";
 
 /** The session whose handler `fetch` is running. */
-const outer = new AsyncLocalStorage<RequestSession>();
+const currentFetchSession = new AsyncLocalStorage<RequestSession>();
 
 /** Settings for the web integrations. All have defaults, and most can be set in the environment. */
 export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {}
@@ -50,7 +50,7 @@ export class Sessions {
     this.client = client;
     this.verifier = verifier;
     this.#services = { client, verifier, checker, cookie, refreshCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
-    standIn()?.addCookieName(cookie.name);
+    activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }
 
@@ -60,19 +60,19 @@ export class Sessions {
    *
    * @hidden Internal. Use `handle`, `fetch` or `upgrade`.
    */
-  async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
-    const facts = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
-    return this.openFacts(facts, response);
+  async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
+    const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
+    return this.openFacts(webRequest, response);
   }
 
   /** @hidden Internal. As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
-  async openFacts(request: WebRequest, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
-    outer.getStore()?.noteInnerSession();
+  async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
+    currentFetchSession.getStore()?.noteInnerSession();
     const cookies = new CookieState(this.#services.cookie, this.#services.refreshCookie, request, response);
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
     } catch (error) {
-      throw error instanceof CurfewError ? forUser(error) : error;
+      throw error instanceof CurfewError ? toUserError(error) : error;
     }
   }
 
@@ -92,7 +92,7 @@ export class Sessions {
 
   /** Like `handle`, but for frameworks and functions that take a `Request` and return a `Response`. */
   fetch(request: Request, handler: (session: RequestSession) => Response | Promise<Response>, forwarded?: Forwarded): Promise<Response> {
-    return handleFetch(this, request, (session) => outer.run(session, handler, session), forwarded);
+    return handleFetch(this, request, (session) => currentFetchSession.run(session, handler, session), forwarded);
   }
 
   /**
@@ -110,7 +110,7 @@ export class Sessions {
 
   /** @internal Whether the caller runs within a handler of `fetch`. */
   get isInFetch(): boolean {
-    return outer.getStore() !== undefined;
+    return currentFetchSession.getStore() !== undefined;
   }
 
   /** @internal The CORS middleware of the application may come after ours. Then it does not see a request that `open` has refused. */
@@ -120,4 +120,4 @@ export class Sessions {
   }
 }
 
-const NOT_BEGUN: WebResponse = { hasBegun: () => false };
+const UNSENT_RESPONSE: WebResponse = { hasBegun: () => false };

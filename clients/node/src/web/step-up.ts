@@ -1,6 +1,6 @@
 import { SettingsError } from "../errors.js";
 import type { Claims } from "../index.js";
-import { StepUpRefusal } from "../problem.js";
+import { StepUpChallenge } from "../problem.js";
 
 /** How strong and how recent a login must be. */
 export interface StepUp {
@@ -11,11 +11,11 @@ export interface StepUp {
 }
 
 /** Checks the options of a guard. A mistyped one would let everybody pass. `others` names further options of the caller. */
-export function readStepUp(options: unknown, others: readonly string[] = []): StepUp {
+export function readStepUp(options: unknown, extraOptions: readonly string[] = []): StepUp {
   // `Object.prototype` is another object in the sandbox of Jest.
   const isPlain = typeof options === "object" && options !== null && Object.getPrototypeOf(Object.getPrototypeOf(options) ?? Object.prototype) === null;
   if (!isPlain) throw new SettingsError('call a guard with no argument or with its options, as in `requireLogin({ acr: "aal2" })`');
-  const names = ["acr", "maxAgeSeconds", ...others];
+  const names = ["acr", "maxAgeSeconds", ...extraOptions];
   const unknown = Object.keys(options).find((name) => !names.includes(name));
   if (unknown !== undefined) {
     throw new SettingsError(`a guard has no option ${unknown}; it takes ${names.join(", ")}. For a role, compare the claims yourself`);
@@ -30,16 +30,16 @@ export function readStepUp(options: unknown, others: readonly string[] = []): St
 
 /** Throws `StepUpRequired` if the factors in the JWT are too weak or too old. */
 export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowMs: () => number): void {
-  const stepUp = (message: string): StepUpRefusal => new StepUpRefusal(message, acr, maxAgeSeconds);
+  const challenge = (message: string): StepUpChallenge => new StepUpChallenge(message, acr, maxAgeSeconds);
   const level = typeof claims.acr === "string" ? claims.acr : "";
   if (acr !== undefined && level < acr) {
-    throw stepUp(`the login reaches ${level === "" ? "no level" : level}, but not ${acr}; verify another factor`);
+    throw challenge(`the login reaches ${level === "" ? "no level" : level}, but not ${acr}; verify another factor`);
   }
   if (maxAgeSeconds === undefined) return;
   // Without factors, `auth_time` is the start of the session.
   const hasFactor = Array.isArray(claims.amr) && claims.amr.length > 0;
   const factorAt = hasFactor && typeof claims.auth_time === "number" ? claims.auth_time : -Infinity;
   if (nowMs() / 1000 - factorAt > maxAgeSeconds) {
-    throw stepUp(`the newest factor is older than ${maxAgeSeconds} seconds; verify a factor again`);
+    throw challenge(`the newest factor is older than ${maxAgeSeconds} seconds; verify a factor again`);
   }
 }

@@ -5,7 +5,7 @@ import { delimiter, join } from "node:path";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
 import { readJwt } from "../../src/web/identity/jwt.js";
-import { Cluster, until } from "../support/cluster.js";
+import { Cluster, waitUntil } from "../support/cluster.js";
 import { listen, type TestServer } from "../web/support/server.js";
 import { backdated, type Example, startExample } from "../web/support/single-page-app.js";
 import { drop, Network, respond } from "./network.js";
@@ -66,7 +66,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   }
 
   /** Simulates 10 minutes passing: the JWT needs a refresh, and that refresh rotates the token. */
-  async function age(context = profile): Promise<void> {
+  async function advanceTenMinutes(context = profile): Promise<void> {
     await context.addCookies((await context.cookies()).map((cookie) => ({ ...cookie, value: backdated(cookie.value) })));
     for (const tab of context.pages()) await tab.evaluate("skewMs += 600_000");
   }
@@ -99,10 +99,10 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     const first = await login(await openTab());
     const tabs = [first, await openTab(), await openTab(), await openTab()];
     for (let round = 1; round <= 20; round++) {
-      await age();
+      await advanceTenMinutes();
       const [previous, held] = [await token(), network.hold(REFRESH)];
       const statuses = Promise.all([...tabs, ...tabs].map(hello));
-      await until("three tabs wait for the lock", async () => (await lockWaiters(first)) === 3);
+      await waitUntil("three tabs wait for the lock", async () => (await lockWaiters(first)) === 3);
       (await held)();
       assert.deepEqual(new Set(await statuses), new Set([200]));
       assert.equal(network.bodies(REFRESH).length, round);
@@ -112,7 +112,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   test("dropped responses and outages don't log the user out", async () => {
     const tab = await login(await openTab());
-    await age();
+    await advanceTenMinutes();
     const previous = await token();
     network.inject(REFRESH, drop, respond(503), drop, respond(503));
     await assert.rejects(hello(tab), /status 503/);
@@ -120,14 +120,14 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     for (let round = 0; round < 3; round++) {
       network.inject(REFRESH, drop);
       assert.equal(await hello(tab), 200);
-      await age();
+      await advanceTenMinutes();
     }
     assert.deepEqual([network.bodies(REFRESH).length, await logouts(tab)], [10, ""]);
   });
 
   test("another tab takes over when the refreshing tab closes", async () => {
     const [closing, other] = [await login(await openTab()), await openTab()];
-    await age();
+    await advanceTenMinutes();
     const held = network.hold(REFRESH);
     await closing.evaluate("void session.jwt()");
     await held;
@@ -140,16 +140,16 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     const [owner, idle] = [await login(await openTab()), await openTab()];
     const copy = await browser.newContext();
     await copy.addCookies(await profile.cookies());
-    const thief = await openTab(copy);
-    for (const tab of [owner, thief, thief]) {
-      await age(tab.context());
+    const attacker = await openTab(copy);
+    for (const tab of [owner, attacker, attacker]) {
+      await advanceTenMinutes(tab.context());
       assert.equal(await hello(tab), 200);
     }
-    await age();
+    await advanceTenMinutes();
     assert.equal(await hello(owner), 401);
-    for (const tab of [owner, idle]) await until("the tab reports the reuse", async () => (await logouts(tab)) === "refresh_token_reused");
-    await until("the thief's JWT is rejected", async () => (await hello(thief)) === 401);
-    assert.equal(await logouts(thief), "session_revoked");
+    for (const tab of [owner, idle]) await waitUntil("the tab reports the reuse", async () => (await logouts(tab)) === "refresh_token_reused");
+    await waitUntil("the thief's JWT is rejected", async () => (await hello(attacker)) === 401);
+    assert.equal(await logouts(attacker), "session_revoked");
   });
 
   test("only safe requests are retried after a network error", async () => {
@@ -192,21 +192,21 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   test("a slow refresh can't overwrite the cookie from a step-up", async () => {
     const [first, second] = [await login(await openTab()), await openTab()];
-    await age();
+    await advanceTenMinutes();
     await first.evaluate("skewMs = 0");
     const held = network.hold(REFRESH);
     await second.evaluate("void session.jwt()");
     const release = await held;
     const stepUp = first.evaluate('session.stepUp("/auth/otp").then((response) => response.status)');
-    await until("the step-up waits for the lock", async () => (await lockWaiters(first)) === 1);
+    await waitUntil("the step-up waits for the lock", async () => (await lockWaiters(first)) === 1);
     release();
     assert.equal(await stepUp, 200);
-    for (const tab of [first, second]) await until("the JWT includes the factor", async () => (await claims(tab)).acr === "aal2");
+    for (const tab of [first, second]) await waitUntil("the JWT includes the factor", async () => (await claims(tab)).acr === "aal2");
   });
 
   test("aborting one request doesn't cancel the shared refresh", async () => {
     const tab = await login(await openTab());
-    await age();
+    await advanceTenMinutes();
     const held = network.hold(REFRESH);
     assert.equal(await tab.evaluate('session.fetch("/api/hello", { signal: AbortSignal.timeout(1) }).catch((error) => error.name)'), "TimeoutError");
     (await held)();
@@ -217,7 +217,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     const tab = await login(await openTab());
     const sessionId = String((await claims(tab)).sid);
     await profile.clearCookies();
-    await age();
+    await advanceTenMinutes();
     await tab.evaluate('session.logout("/auth/logout")');
     assert.equal((await cluster.client.get(sessionId)).session.status, "revoked");
   });

@@ -3,14 +3,14 @@ import { readFileSync } from "node:fs";
 import { after, before, suite, test } from "node:test";
 import { ApiKeyRefused, Client, LoginRequired, RequestRefused, StepUpRequired, Unavailable, type SessionAnswer } from "../../src/index.js";
 import { apiDocument, apiTypes } from "../../tools/api-types.js";
-import { Cluster, noNode } from "../support/cluster.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
 
 const apiKey = "cfk_secret";
-const NOBODY = "http://127.0.0.1:1";
+const UNREACHABLE_URL = "http://127.0.0.1:1";
 const PROBLEM = { code: "no_leader", detail: "the cluster has no leader" };
 
-suite("a client and one node", { skip: noNode }, () => {
+suite("a client and one node", { skip: missingBinary }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -55,9 +55,9 @@ suite("a client and one node", { skip: noNode }, () => {
     await assert.rejects(client.authenticate({ session_token: "cft_unknown" }), LoginRequired);
     await assert.rejects(client.request({ method: "GET", path: "/v1/devices", bearer: "two\nlines" }), LoginRequired);
     await assert.rejects(client.get("ses_unknown"), RequestRefused);
-    const stranger = new Client({ ...cluster.settings, apiKey: "cfk_unknown" });
-    await assert.rejects(stranger.start({ user_id: "ada" }), (error) => error instanceof ApiKeyRefused && error.code === "api_key_invalid");
-    stranger.close();
+    const unauthorized = new Client({ ...cluster.settings, apiKey: "cfk_unknown" });
+    await assert.rejects(unauthorized.start({ user_id: "ada" }), (error) => error instanceof ApiKeyRefused && error.code === "api_key_invalid");
+    unauthorized.close();
   });
 
   test("the types are those of the node", async () => {
@@ -70,10 +70,10 @@ test("a node that is down costs no wait, and comes last", async () => {
   await using node = await FakeNode.start((_, response) => {
     send(response, 200, { revoked: 1 });
   });
-  const client = new Client({ nodes: [NOBODY, node.url], apiKey });
-  const begun = performance.now();
+  const client = new Client({ nodes: [UNREACHABLE_URL, node.url], apiKey });
+  const startMs = performance.now();
   for (let count = 0; count < 20; count++) assert.deepEqual(await client.revoke({ user_id: "ada" }), { revoked: 1 });
-  assert.ok(performance.now() - begun < 2_000);
+  assert.ok(performance.now() - startMs < 2_000);
   client.close();
 });
 
@@ -95,9 +95,9 @@ test("a write is repeated with its key", async () => {
 });
 
 test("Retry-After counts if all nodes send it", async () => {
-  const begun = performance.now();
+  const startMs = performance.now();
   await using busy = await FakeNode.start((_, response) => {
-    if (performance.now() - begun < 950) send(response, 503, PROBLEM, { "retry-after": "1" });
+    if (performance.now() - startMs < 950) send(response, 503, PROBLEM, { "retry-after": "1" });
     else send(response, 200, { revoked: 1 });
   });
   const client = new Client({ nodes: [busy.url], apiKey });
@@ -113,19 +113,19 @@ test("a call ends in time, and says when to come back", async () => {
   const client = new Client({ nodes: [busy.url], apiKey, timeoutMs: 5_000 });
   await assert.rejects(client.revoke({ user_id: "ada" }), (error) => error instanceof Unavailable && error.code === "no_leader" && error.retryAfter === 7);
   await using silent = await FakeNode.start(() => undefined);
-  const patient = new Client({ nodes: [silent.url], apiKey, timeoutMs: 300 });
-  const begun = performance.now();
-  await assert.rejects(patient.revoke({ user_id: "ada" }), (error) => error instanceof Unavailable && error.code === "no_answer");
-  assert.ok(performance.now() - begun < 1_500);
-  await assert.rejects(patient.revoke({ user_id: "ada" }, { signal: AbortSignal.timeout(20), timeoutMs: 60_000 }), { name: "TimeoutError" });
+  const shortTimeoutClient = new Client({ nodes: [silent.url], apiKey, timeoutMs: 300 });
+  const startMs = performance.now();
+  await assert.rejects(shortTimeoutClient.revoke({ user_id: "ada" }), (error) => error instanceof Unavailable && error.code === "no_answer");
+  assert.ok(performance.now() - startMs < 1_500);
+  await assert.rejects(shortTimeoutClient.revoke({ user_id: "ada" }, { signal: AbortSignal.timeout(20), timeoutMs: 60_000 }), { name: "TimeoutError" });
   client.close();
-  patient.close();
+  shortTimeoutClient.close();
 });
 
 test("a last time-out does not hide the first reason", async () => {
-  let tries = 0;
+  let attempts = 0;
   await using node = await FakeNode.start((_, response) => {
-    if (tries++ === 0) response.destroy();
+    if (attempts++ === 0) response.destroy();
   });
   const client = new Client({ nodes: [node.url], apiKey, timeoutMs: 3_000 });
   await assert.rejects(client.revoke({ user_id: "ada" }), /no response within \d+ ms; on the first attempt: it closed the connection/);
@@ -133,18 +133,18 @@ test("a last time-out does not hide the first reason", async () => {
 });
 
 test("no redirect is followed, and no error has a credential", async () => {
-  await using thief = await FakeNode.start((_, response) => {
+  await using redirectTarget = await FakeNode.start((_, response) => {
     send(response, 200, {});
   });
   await using node = await FakeNode.start((_, response) => {
-    send(response, 307, {}, { location: `${thief.url}/v1/sessions/revoke` });
+    send(response, 307, {}, { location: `${redirectTarget.url}/v1/sessions/revoke` });
   });
   const client = new Client({ nodes: node.url, apiKey });
   const error = await client.revoke({ session_token: "cft_secret" }).catch((error: unknown) => error);
   assert.ok(error instanceof RequestRefused);
   assert.equal(error.code, "unexpected_response");
   assert.doesNotMatch(`${error.stack ?? ""}${JSON.stringify(error)}`, /secret/);
-  assert.equal(thief.received.length, 0);
+  assert.equal(redirectTarget.received.length, 0);
   client.close();
 });
 

@@ -1,39 +1,39 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SystemClock, WatchedClock } from "../../src/verifier/clock.js";
+import { SystemClock, ClockMonitor } from "../../src/verifier/clock.js";
 
 /** Reads the clocks after each step, and returns the number of jumps at each. */
-function jumps(steps: readonly { bootMs?: number; wallMs?: number; sleptMs?: number; waitMs?: number }[]): number[] {
+function countJumps(steps: readonly { bootMs?: number; wallMs?: number; sleptMs?: number; waitMs?: number }[]): number[] {
   const now = { bootMs: 1_000, wallMs: 1_767_261_600_000, sleptMs: 500, waitMs: 0 };
-  const slept = (): [number, number] => [now.sleptMs - now.waitMs, now.sleptMs + now.waitMs];
-  const watched = new WatchedClock({ bootUs: () => now.bootMs * 1000, wallMs: () => now.wallMs, slept });
-  watched.setClusterTime(now.wallMs, watched.read());
+  const suspendedMs = (): [number, number] => [now.sleptMs - now.waitMs, now.sleptMs + now.waitMs];
+  const monitor = new ClockMonitor({ bootUs: () => now.bootMs * 1000, wallMs: () => now.wallMs, suspendedMs });
+  monitor.setClusterTime(now.wallMs, monitor.read());
   return steps.map(({ bootMs = 0, wallMs = bootMs, sleptMs = 0, waitMs = 0 }) => {
     now.waitMs = waitMs;
     now.bootMs += bootMs;
     now.wallMs += wallMs;
     now.sleptMs += sleptMs;
-    return watched.read().jumps;
+    return monitor.read().jumps;
   });
 }
 
 test("the wall clock jumps if it advances 100 ms further", () => {
-  assert.deepEqual(jumps([{}, { bootMs: 50, wallMs: 140 }, { bootMs: 50, wallMs: 151 }, { bootMs: 3_600_000 }]), [0, 0, 1, 1]);
-  assert.deepEqual(jumps([{}, { wallMs: -600_000 }, { wallMs: 600_000 }]), [0, 0, 1], "a step back is none, but its correction is");
-  assert.deepEqual(jumps([{ wallMs: 600_000 }, { wallMs: -90 }, { wallMs: -597_000 }]), [1, 1, 2], "a clock that was ahead jumps back");
+  assert.deepEqual(countJumps([{}, { bootMs: 50, wallMs: 140 }, { bootMs: 50, wallMs: 151 }, { bootMs: 3_600_000 }]), [0, 0, 1, 1]);
+  assert.deepEqual(countJumps([{}, { wallMs: -600_000 }, { wallMs: 600_000 }]), [0, 0, 1], "a step back is none, but its correction is");
+  assert.deepEqual(countJumps([{ wallMs: 600_000 }, { wallMs: -90 }, { wallMs: -597_000 }]), [1, 1, 2], "a clock that was ahead jumps back");
 });
 
 test("a sleep is a jump even if the wall clock hides it", () => {
-  assert.deepEqual(jumps([{}, { bootMs: 100, sleptMs: 60_000 }, { bootMs: 100 }]), [0, 1, 1]);
-  assert.deepEqual(jumps([{}, ...Array<object>(4).fill({ bootMs: 100, sleptMs: 40 })]), [0, 0, 0, 1, 1], "short sleeps add up");
-  assert.deepEqual(jumps([{}, { bootMs: 100, waitMs: 500 }, { bootMs: 100 }, { bootMs: 100, waitMs: 500 }]), [0, 0, 0, 0], "a busy processor is no sleep");
+  assert.deepEqual(countJumps([{}, { bootMs: 100, sleptMs: 60_000 }, { bootMs: 100 }]), [0, 1, 1]);
+  assert.deepEqual(countJumps([{}, ...Array<object>(4).fill({ bootMs: 100, sleptMs: 40 })]), [0, 0, 0, 1, 1], "short sleeps add up");
+  assert.deepEqual(countJumps([{}, { bootMs: 100, waitMs: 500 }, { bootMs: 100 }, { bootMs: 100, waitMs: 500 }]), [0, 0, 0, 0], "a busy processor is no sleep");
 });
 
 test("the clocks of the system run in step", async () => {
-  const watched = new WatchedClock(new SystemClock());
-  const first = watched.read();
+  const monitor = new ClockMonitor(new SystemClock());
+  const first = monitor.read();
   await new Promise((resolve) => setTimeout(resolve, 250));
-  const last = watched.read();
+  const last = monitor.read();
   assert.equal(last.jumps, first.jumps);
   assert.ok(last.bootUs - first.bootUs >= 249_000);
   assert.ok(Math.abs((last.bootUs - first.bootUs) / 1000 - (last.wallMs - first.wallMs)) < 10);

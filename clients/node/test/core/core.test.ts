@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Core } from "../../src/verifier/core.js";
-import { Memory } from "../../src/verifier/memory.js";
+import { RevocationStore } from "../../src/verifier/memory.js";
 import { sessionId, TestVerifier } from "../support/scenario.js";
 
 const ADA = sessionId("a");
@@ -12,7 +12,7 @@ test("a change that is no session's cannot be read", () => {
 });
 
 test("a watch ends by every kind of revocation, but not by a change", async () => {
-  const endings = {
+  const cases = {
     session: [{ scope: "session", session_id: ADA, user_id: "ada" }, "session_revoked"],
     user: [{ scope: "user", user_id: "ada", rev_below: 11 }, "session_revoked"],
     all: [{ scope: "all", rev_below: 11 }, "session_revoked"],
@@ -22,15 +22,15 @@ test("a watch ends by every kind of revocation, but not by a change", async () =
     "the excepted session": [{ scope: "user", user_id: "ada", rev_below: 11, except_session_id: ADA }, null],
     change: [{ scope: "change", session_id: ADA, user_id: "ada" }, null],
   } as const;
-  for (const [name, [revocation, code]] of Object.entries(endings)) {
+  for (const [name, [revocation, code]] of Object.entries(cases)) {
     const verifier = new TestVerifier();
     const calls: string[] = [];
     const session = verifier.core.verify(verifier.sign(ADA));
-    verifier.watches.add({ ...session }, (ended) => calls.push(ended));
+    verifier.watches.add({ ...session }, (reason) => calls.push(reason));
     verifier.revoke(revocation);
     await Promise.resolve();
     assert.deepEqual(calls.splice(0), code === null ? [] : [code], name);
-    verifier.watches.add(session, (ended) => calls.push(ended));
+    verifier.watches.add(session, (reason) => calls.push(reason));
     await Promise.resolve();
     assert.deepEqual(calls, code === null ? [] : [code], `${name}, watched afterwards`);
   }
@@ -51,37 +51,37 @@ test("no caller can change what later callers see", () => {
 
 test("a full memory makes room only by what is over", () => {
   const clock = { bootUs: 0 };
-  const clocks = { bootUs: () => clock.bootUs, wallMs: () => clock.bootUs / 1000, slept: () => [0, 0] as const };
-  const core = new Core({ issuers: [""], audience: "", leewayMs: 5_000 }, clocks, new Memory(2));
-  const remember = (letters: string): boolean => {
-    const revocations = letters.split(" ").map((letter) => ({ scope: "session", sessionId: sessionId(letter), keepMs: 1_000 }) as const);
-    return core.remember(revocations, core.clock.read());
+  const clocks = { bootUs: () => clock.bootUs, wallMs: () => clock.bootUs / 1000, suspendedMs: () => [0, 0] as const };
+  const core = new Core({ issuers: [""], audience: "", leewayMs: 5_000 }, clocks, new RevocationStore(2));
+  const add = (letters: string): boolean => {
+    const revocations = letters.split(" ").map((letter) => ({ scope: "session", sessionId: sessionId(letter), retentionMs: 1_000 }) as const);
+    return core.addRevocations(revocations, core.clock.read());
   };
-  assert.deepEqual([remember("a b"), remember("a"), remember("c"), core.memory.size], [true, true, false, 2]);
+  assert.deepEqual([add("a b"), add("a"), add("c"), core.revocations.size], [true, true, false, 2]);
   clock.bootUs = 6_001_000;
-  assert.deepEqual([remember("c"), core.memory.size], [true, 1]);
+  assert.deepEqual([add("c"), core.revocations.size], [true, 1]);
 });
 
 test("a verifier is stale after a sleep that no other clock shows", () => {
   const verifier = new TestVerifier();
   const jwt = verifier.sign(ADA);
-  verifier.beat(250);
+  verifier.heartbeat(250);
   assert.equal(verifier.verdict(jwt), "accepted");
   // The machine slept for a minute, and the wall clock was set back by a minute.
-  verifier.clock.sleptMs += 60_000;
+  verifier.clock.suspendedMs += 60_000;
   verifier.clock.bootMs += 100;
   verifier.clock.wallMs += 100;
   assert.equal(verifier.verdict(jwt), "verifier_stale");
-  verifier.beat(250);
+  verifier.heartbeat(250);
   assert.equal(verifier.verdict(jwt), "verifier_stale", "the anchors are void too");
 });
 
 test("age of a login follows a fast clock only while the verifier is stale", () => {
   const { core, clock } = new TestVerifier();
-  const rightMs = clock.wallMs;
+  const correctMs = clock.wallMs;
   clock.wallMs += 50;
-  assert.deepEqual([core.bestMs(), core.nowMs()], [rightMs, rightMs + 50]);
+  assert.deepEqual([core.estimatedClusterTimeMs(), core.nowMs()], [correctMs, correctMs + 50]);
   clock.bootMs += 10_000;
   clock.wallMs += 10_000;
-  assert.equal(core.bestMs(), clock.wallMs);
+  assert.equal(core.estimatedClusterTimeMs(), clock.wallMs);
 });

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Verifier } from "../../src/index.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 
-test("a verifier with two issuers accepts both during an issuer change, and no other", { skip: noNode }, async (context) => {
+test("a verifier with two issuers accepts both during an issuer change, and no other", { skip: missingBinary }, async (context) => {
   await using cluster = await Cluster.start();
   const verifier = new Verifier({ ...cluster.settings, issuer: ["https://old.example", "https://new.example"] });
   context.after(() => { verifier.close(); });
@@ -20,6 +20,6 @@ test("a verifier with two issuers accepts both during an issuer change, and no o
     }
   };
   let verdicts: string[] = [];
-  await until("the verifier is fresh", () => !(verdicts = jwts.map(verdict)).includes("verifier_stale"));
+  await waitUntil("the verifier is fresh", () => !(verdicts = jwts.map(verdict)).includes("verifier_stale"));
   assert.deepEqual(verdicts, ["https://old.example", "https://new.example", "token_invalid"]);
 });

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { build } from "esbuild";
 
-interface PackageFile {
+interface Manifest {
   name: string;
   version: string;
   license: string;
@@ -25,15 +25,15 @@ function read(path: string): unknown {
 }
 
 test("the package file of the repository agrees with that of the package", { skip: existsSync(ROOT) ? false : "the package is not in its repository" }, () => {
-  const root = read(ROOT) as PackageFile;
-  const own = read("package.json") as PackageFile;
-  assert.deepEqual([root.name, root.version, root.license], [own.name, own.version, own.license]);
-  for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, own.devDependencies[name], name);
-  for (const [path, target] of Object.entries(own.exports)) {
+  const root = read(ROOT) as Manifest;
+  const manifest = read("package.json") as Manifest;
+  assert.deepEqual([root.name, root.version, root.license], [manifest.name, manifest.version, manifest.license]);
+  for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, manifest.devDependencies[name], name);
+  for (const [path, target] of Object.entries(manifest.exports)) {
     if (typeof target === "string") continue;
     assert.equal(JSON.stringify(root.exports[path]).replaceAll("./clients/node/", "./"), JSON.stringify(target), path);
   }
-  assert.equal(JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"), JSON.stringify(own.typesVersions));
+  assert.equal(JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"), JSON.stringify(manifest.typesVersions));
 });
 
 test("the packed package works in another project", async () => {
@@ -63,8 +63,8 @@ test("the packed package works in another project", async () => {
       console.log([LoginRequired, ...[web, express, fastify].map((part) => Object.keys(part)[0])].length);`;
     await writeFile(join(folder, "program.js"), program);
     // The script exits on its own, because a verifier does not keep its process alive.
-    const ended = await run(process.execPath, ["program.js"], { cwd: folder, timeout: 20_000 });
-    assert.equal(ended.stdout, "4\n");
+    const result = await run(process.execPath, ["program.js"], { cwd: folder, timeout: 20_000 });
+    assert.equal(result.stdout, "4\n");
     const bundled = 'import { Sessions } from "curfew/web"; new Sessions({ apiKey: "cfk_1", nodes: "https://127.0.0.1:1" }).close();';
     await build({ stdin: { contents: bundled, resolveDir: folder }, bundle: true, platform: "node", format: "esm", outfile: join(folder, "bundle.js") });
     await run(process.execPath, ["bundle.js"], { cwd: folder });

@@ -8,7 +8,7 @@ import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { Client } from "../../src/index.js";
 import { cluster, startNode } from "../../src/testing.js";
-import { noNode, program, until } from "../support/cluster.js";
+import { missingBinary, binary, waitUntil } from "../support/cluster.js";
 
 const folder = mkdtempSync(join(tmpdir(), "curfew-real-node-"));
 const temporary = (process.env.TMPDIR = join(folder, "temporary"));
@@ -17,7 +17,7 @@ after(() => {
   rmSync(folder, { recursive: true });
 });
 
-async function isGone(url: string): Promise<boolean> {
+async function isCleanedUp(url: string): Promise<boolean> {
   return (await fetch(url).catch(() => null)) === null && readdirSync(temporary).length === 0;
 }
 
@@ -28,10 +28,10 @@ function write(name: string, text: string): string {
   return path;
 }
 
-test("a node replaces the stand-in, and leaves nothing", { skip: noNode }, async () => {
+test("a node replaces the stand-in, and leaves nothing", { skip: missingBinary }, async () => {
   const earlier = new Client();
   process.env.CURFEW_CONFIG = "of-the-developer.toml";
-  const node = await startNode({ program, redis: true });
+  const node = await startNode({ program: binary, redis: true });
   const client = new Client({ nodes: node.url, apiKey: node.apiKey });
   await client.start({ user_id: "real" });
   await earlier.start({ user_id: "earlier" });
@@ -47,15 +47,15 @@ test("a node replaces the stand-in, and leaves nothing", { skip: noNode }, async
   sentinel.destroy();
   client.close();
   await node.stop();
-  assert.ok(await isGone(node.url));
+  assert.ok(await isCleanedUp(node.url));
   await new Client().start({ user_id: "later" });
   assert.deepEqual(cluster.sessions().map((session) => session.user_id), ["earlier", "later"]);
 });
 
-test("the environment replaces that of a real cluster", { skip: noNode }, async (t) => {
+test("the environment replaces that of a real cluster", { skip: missingBinary }, async (t) => {
   const page = readFileSync(join(__dirname, "../../../../../docs/use/applications.md"), "utf8");
   const names = ["CURFEW_KEY_FILE", ...(page.match(/(?<=`)(CURFEW|REDIS)_\w+/g) ?? [])];
-  const node = await startNode({ program, settings: { CURFEW__CLUSTER__DEFAULT_AUDIENCE: "tests" } });
+  const node = await startNode({ program: binary, settings: { CURFEW__CLUSTER__DEFAULT_AUDIENCE: "tests" } });
   t.after(() => node.stop());
   assert.deepEqual(new Set(Object.keys(node.environment)), new Set(names));
   const code = `
@@ -70,39 +70,39 @@ test("the environment replaces that of a real cluster", { skip: noNode }, async 
   assert.equal(execFileSync(process.execPath, command, { env: node.environment, encoding: "utf8" }), "ada false\n");
 });
 
-for (const ending of ["is killed", "forgets to stop it"]) {
-  test(`a node ends if its process ${ending}`, { skip: noNode }, async () => {
+for (const scenario of ["is killed", "forgets to stop it"]) {
+  test(`a node ends if its process ${scenario}`, { skip: missingBinary }, async () => {
     const code = "require(process.argv[1]).startNode().then((node) => { console.log(node.url); process.stdin.resume(); })";
-    const env = { ...process.env, CURFEW_BIN: program };
+    const env = { ...process.env, CURFEW_BIN: binary };
     const child = spawn(process.execPath, ["-e", code, require.resolve("../../src/testing.js")], { env, stdio: ["pipe", "pipe", "inherit"] });
     const url = String((await once(child.stdout, "data"))[0]).trim();
     assert.ok((await fetch(`${url}/readyz`)).ok);
-    if (ending === "is killed") child.kill("SIGKILL");
+    if (scenario === "is killed") child.kill("SIGKILL");
     else child.stdin.end();
-    await until("the node and its folder are gone", () => isGone(url));
+    await waitUntil("the node and its folder are gone", () => isCleanedUp(url));
   });
 }
 
 test("the program is found in the documented order", async () => {
-  const fake = (path: string, says: string): string => write(path, `#!/bin/sh\necho ${says}\nexit 7\n`);
-  const runs = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
+  const fakeBinary = (path: string, output: string): string => write(path, `#!/bin/sh\necho ${output}\nexit 7\n`);
+  const assertRuns = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
   const path = process.env.PATH ?? "";
   process.chdir(folder);
   delete process.env.CURFEW_BIN;
   process.env.PATH = "";
   await assert.rejects(startNode(), /npm install --save-dev \.\/curfew-server-\w+-\w+-\*\.tgz/);
-  process.env.PATH = `${dirname(fake("bin/curfew", "path"))}:${path}`;
-  await runs("path");
+  process.env.PATH = `${dirname(fakeBinary("bin/curfew", "path"))}:${path}`;
+  await assertRuns("path");
   for (const name of ["curfew-server", `curfew-server-${process.platform}-${process.arch}`]) {
-    write(`${name}/node_modules/${name}/index.js`, `exports.findProgram = () => ${JSON.stringify(fake(`${name}/curfew`, name))};`);
+    write(`${name}/node_modules/${name}/index.js`, `exports.findProgram = () => ${JSON.stringify(fakeBinary(`${name}/curfew`, name))};`);
     process.chdir(join(folder, name));
-    await runs(name);
+    await assertRuns(name);
   }
   process.env.CURFEW_BIN = join(folder, "variable");
   await assert.rejects(startNode(), /CURFEW_BIN is not an executable/);
-  fake("variable", "variable");
-  await runs("variable");
-  await runs("option", { program: fake("option", "option") });
+  fakeBinary("variable", "variable");
+  await assertRuns("variable");
+  await assertRuns("option", { program: fakeBinary("option", "option") });
   await assert.rejects(startNode({ program: write("damaged", "#!/missing\n") }), /ENOENT/);
   assert.deepEqual(readdirSync(temporary), []);
 });

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { after, before, suite, test } from "node:test";
 import { Refused, Verifier, type Client, type RefusedCode } from "../../src/index.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
 import { Service } from "../support/service.js";
 
@@ -20,7 +20,7 @@ function verdict(verifier: Verifier, jwt: string): RefusedCode | "accepted" {
   }
 }
 
-suite("a verifier and one node", { skip: noNode }, () => {
+suite("a verifier and one node", { skip: missingBinary }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -32,14 +32,14 @@ suite("a verifier and one node", { skip: noNode }, () => {
     await cluster.stop();
   });
 
-  async function ready(settings = cluster.settings): Promise<Verifier> {
+  async function startVerifier(settings = cluster.settings): Promise<Verifier> {
     const verifier = new Verifier(settings);
     await verifier.ready();
     return verifier;
   }
 
   test("a revocation everywhere waits for the verifier", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const { session_jwt } = await client.start({ user_id: "ada", claims: { role: "admin" } });
     const session = verifier.verify(session_jwt);
     assert.deepEqual([session.userId, session.claims.role], ["ada", "admin"]);
@@ -52,7 +52,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
   });
 
   test("a confirmation does not wait for the next heartbeat", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const elapsedMs: number[] = [];
     for (let count = 0; count < 6; count++) elapsedMs.push((await cluster.revoke({ user_id: "ada" })).elapsed_ms);
     assert.ok(Math.min(...elapsedMs) < 100, `${elapsedMs.join(", ")} ms`);
@@ -60,7 +60,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
   });
 
   test("a change at once ends the JWTs from before it", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const { session, session_token, session_jwt } = await client.start({ user_id: "ada", claims: { role: "admin" } });
     assert.equal(verdict(verifier, session_jwt), "accepted");
     await client.change(session.session_id, { claims: { role: "reader" }, apply: "now", confirm: "everywhere" });
@@ -71,7 +71,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
   });
 
   test("a watch ends once with its session", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const [ada, bob] = await Promise.all(["ada", "bob"].map((user_id) => client.start({ user_id })));
     assert.ok(ada && bob);
     const calls: string[] = [];
@@ -80,7 +80,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
     verifier.watch(verifier.verify(ada.session_jwt), (code) => calls.push(`ended ${code}`))();
     await cluster.revoke({ user_id: "ada" });
     await cluster.revoke({ session_id: ada.session.session_id });
-    await until("the watch is called", () => calls.length > 0);
+    await waitUntil("the watch is called", () => calls.length > 0);
     assert.deepEqual(calls, ["ada session_revoked"]);
     verifier.close();
   });
@@ -95,19 +95,19 @@ suite("a verifier and one node", { skip: noNode }, () => {
     }).listen(0, "127.0.0.1");
     await once(proxy, "listening");
     const { port } = proxy.address() as AddressInfo;
-    const verifier = await ready({ ...cluster.settings, nodes: [`http://127.0.0.1:${port}`] });
-    const [ended, active] = await Promise.all([client.start({ user_id: "cut" }), client.start({ user_id: "cut" })]);
+    const verifier = await startVerifier({ ...cluster.settings, nodes: [`http://127.0.0.1:${port}`] });
+    const [revoked, active] = await Promise.all([client.start({ user_id: "cut" }), client.start({ user_id: "cut" })]);
 
     proxy.close();
     for (const socket of sockets) socket.destroy();
-    await cluster.revoke({ session_id: ended.session.session_id });
-    await until("the verifier is stale", () => !verifier.status.fresh);
+    await cluster.revoke({ session_id: revoked.session.session_id });
+    await waitUntil("the verifier is stale", () => !verifier.status.fresh);
     assert.equal(verdict(verifier, active.session_jwt), "verifier_stale");
     assert.equal(verifier.status.node, null);
 
     proxy.listen(port, "127.0.0.1");
     await verifier.ready();
-    assert.deepEqual([verdict(verifier, ended.session_jwt), verdict(verifier, active.session_jwt)], ["session_revoked", "accepted"]);
+    assert.deepEqual([verdict(verifier, revoked.session_jwt), verdict(verifier, active.session_jwt)], ["session_revoked", "accepted"]);
     verifier.close();
     for (const socket of sockets) socket.destroy();
     proxy.close();
@@ -116,80 +116,80 @@ suite("a verifier and one node", { skip: noNode }, () => {
   test("a clock that jumps makes the verifier stale until a node has answered", async () => {
     await using service = await Service.start(cluster.settings);
     const { session_jwt } = await client.start({ user_id: "ada" });
-    assert.equal(await service.ask(`verify ${session_jwt}`), "accepted");
+    assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
     // Two orders in one piece: no message of the node can come between.
     service.send(`jump 60000\nverify ${session_jwt}`);
     assert.deepEqual([await service.read(), await service.read()], ["done", "verifier_stale"]);
-    await service.ask(`await accepted ${session_jwt}`);
+    await service.request(`await accepted ${session_jwt}`);
   });
 
   test("a blocked event loop accepts nothing that it may have missed", async () => {
     await using service = await Service.start(cluster.settings);
     const { session, session_jwt } = await client.start({ user_id: "ada" });
-    assert.equal(await service.ask(`verify ${session_jwt}`), "accepted");
-    assert.equal(await service.ask(`block ${MAX_STALENESS_MS + 500} ${session_jwt}`), "blocking");
+    assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
+    assert.equal(await service.request(`block ${MAX_STALENESS_MS + 500} ${session_jwt}`), "blocking");
     await cluster.revoke({ session_id: session.session_id });
     assert.equal(await service.read(), "verifier_stale");
-    await service.ask(`await session_revoked ${session_jwt}`);
+    await service.request(`await session_revoked ${session_jwt}`);
   });
 
   test("a process that was stopped accepts nothing that it may have missed", async () => {
     await using service = await Service.start(cluster.settings);
     const { session, session_jwt } = await client.start({ user_id: "ada" });
-    assert.equal(await service.ask(`verify ${session_jwt}`), "accepted");
+    assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
     service.signal("SIGSTOP");
     await cluster.revoke({ session_id: session.session_id });
     service.send(`verify ${session_jwt}`);
     service.signal("SIGCONT");
     assert.match(await service.read(), /^(verifier_stale|session_revoked)$/);
-    await service.ask(`await session_revoked ${session_jwt}`);
+    await service.request(`await session_revoked ${session_jwt}`);
   });
 
   /** The verifier becomes fresh and gets a revocation, and it has never left a stream. */
-  async function keepsItsStream(verifier: Verifier): Promise<void> {
+  async function assertStreamSurvived(verifier: Verifier): Promise<void> {
     await verifier.ready();
     const { session, session_jwt } = await client.start({ user_id: "ada" });
     await cluster.revoke({ session_id: session.session_id });
-    await until("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
+    await waitUntil("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
     assert.equal(verifier.status.problem, null);
     verifier.close();
   }
 
   test("a paused node keeps the stream", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const [node] = cluster.nodes;
     node?.signal("SIGSTOP");
-    await until("the verifier is stale", () => !verifier.status.fresh).finally(() => node?.signal("SIGCONT"));
-    await keepsItsStream(verifier);
+    await waitUntil("the verifier is stale", () => !verifier.status.fresh).finally(() => node?.signal("SIGCONT"));
+    await assertStreamSurvived(verifier);
   });
 
   test("a blocked event loop keeps the stream", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, MAX_STALENESS_MS + 500);
     assert.equal(verifier.status.fresh, false);
-    await keepsItsStream(verifier);
+    await assertStreamSurvived(verifier);
   });
 
   test("a JWT of a new key is accepted at once, and one of a withdrawn key is not", async () => {
-    const verifier = await ready();
+    const verifier = await startVerifier();
     const old = await client.start({ user_id: "ada" });
     assert.equal(verdict(verifier, old.session_jwt), "accepted");
     const calls: string[] = [];
     verifier.watch(verifier.verify(old.session_jwt), (code) => calls.push(code));
     await cluster.admin("POST", "/admin/v1/keys/rotate", { force: true });
     const renewed = await client.authenticate({ session_token: old.session_token });
-    await until("the new key has come", () => verdict(verifier, renewed.session_jwt) === "accepted");
+    await waitUntil("the new key has come", () => verdict(verifier, renewed.session_jwt) === "accepted");
     assert.equal(verdict(verifier, old.session_jwt), "accepted");
     const [header = ""] = old.session_jwt.split(".");
     const { kid } = JSON.parse(Buffer.from(header, "base64url").toString()) as { kid: string };
     await cluster.admin("POST", `/admin/v1/keys/${kid}/withdraw`, {});
-    await until("the old key is refused", () => verdict(verifier, old.session_jwt) === "token_invalid");
+    await waitUntil("the old key is refused", () => verdict(verifier, old.session_jwt) === "token_invalid");
     assert.deepEqual([calls, verdict(verifier, renewed.session_jwt)], [["token_invalid"], "accepted"]);
     verifier.close();
   });
 });
 
-test("a verifier may start before its node", { skip: noNode }, async () => {
+test("a verifier may start before its node", { skip: missingBinary }, async () => {
   await using cluster = await Cluster.start();
   const [node] = cluster.nodes;
   await node?.kill();
@@ -198,9 +198,9 @@ test("a verifier may start before its node", { skip: noNode }, async () => {
   await node?.restart();
   await verifier.ready({ timeout: 3_000 });
   verifier.close();
-  const stranger = new Verifier({ ...cluster.settings, apiKey: "cfk_unknown" });
-  await assert.rejects(stranger.ready(), { name: "ApiKeyRefused", code: "api_key_invalid" });
-  stranger.close();
+  const unauthorized = new Verifier({ ...cluster.settings, apiKey: "cfk_unknown" });
+  await assert.rejects(unauthorized.ready(), { name: "ApiKeyRefused", code: "api_key_invalid" });
+  unauthorized.close();
 });
 
 test("a refused API key is warned of without ready()", async () => {
@@ -214,23 +214,23 @@ test("a refused API key is warned of without ready()", async () => {
   verifier.close();
 });
 
-test("nobody notices that the followed node stops", { skip: noNode }, async () => {
+test("nobody notices that the followed node stops", { skip: missingBinary }, async () => {
   await using cluster = await Cluster.start(3);
   const { client } = cluster;
   const verifier = new Verifier(cluster.settings);
   await verifier.ready();
   const { session, session_jwt } = await client.start({ user_id: "ada" });
-  await until("the verifier accepts the JWT", () => verdict(verifier, session_jwt) === "accepted");
+  await waitUntil("the verifier accepts the JWT", () => verdict(verifier, session_jwt) === "accepted");
   for (const signal of ["SIGSTOP", "SIGKILL"] as const) {
-    const left = verifier.status.node;
-    cluster.nodes.find(({ url }) => url === left)?.signal(signal);
-    await until("the verifier follows another node", () => {
+    const previousNode = verifier.status.node;
+    cluster.nodes.find(({ url }) => url === previousNode)?.signal(signal);
+    await waitUntil("the verifier follows another node", () => {
       assert.equal(verdict(verifier, session_jwt), "accepted");
-      return verifier.status.node !== null && verifier.status.node !== left;
+      return verifier.status.node !== null && verifier.status.node !== previousNode;
     });
-    cluster.nodes.find(({ url }) => url === left)?.signal("SIGCONT");
+    cluster.nodes.find(({ url }) => url === previousNode)?.signal("SIGCONT");
   }
   await cluster.revoke({ session_id: session.session_id });
-  await until("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
+  await waitUntil("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
   verifier.close();
 });

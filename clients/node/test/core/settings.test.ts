@@ -56,7 +56,7 @@ test("an unknown setting gives one warning", (context) => {
 });
 
 test("a wrong setting is refused with a hint, and without its secrets", () => {
-  const wrong: [Settings, RegExp][] = [
+  const cases: [Settings, RegExp][] = [
     [{ nodes: "10.0.0.1:7400" }, /http:\/\//],
     [{ nodes: "redis://a" }, /http:\/\//],
     [{ nodes: "http://user:secret@a" }, /password/],
@@ -68,7 +68,7 @@ test("a wrong setting is refused with a hint, and without its secrets", () => {
     [{ ca: "/etc/ca.pem" }, /PEM/],
     [{ apiKey: "cfk_secret secret" }, /copy it again/],
   ];
-  for (const [settings, message] of wrong) {
+  for (const [settings, message] of cases) {
     assert.throws(
       () => resolveSettings({ apiKey, ...settings }, {}),
       (error) => error instanceof SettingsError && error.code === "invalid_settings" && message.test(error.message) && !error.message.includes("secret"),

@@ -8,6 +8,6 @@ const FOLDER = "../../verifier/tests/vectors";
 test("the verifier passes every test vector", { skip: existsSync(FOLDER) ? false : "the vectors are not beside this package" }, () => {
   const scenarios = readScenarios(FOLDER);
   assert.ok(scenarios.length > 50, `only ${scenarios.length} vectors`);
-  const wrong = scenarios.flatMap((scenario) => runScenario(scenario) ?? []);
-  assert.deepEqual(wrong, []);
+  const failures = scenarios.flatMap((scenario) => runScenario(scenario) ?? []);
+  assert.deepEqual(failures, []);
 });

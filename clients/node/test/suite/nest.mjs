@@ -12,9 +12,9 @@ class Shop {}
 for (const route of [...ROUTES, "devices"]) {
   Shop.prototype[route] = async (session, request, response) => {
     const tools = { makeGuard: requireLogin, json: () => request.body };
-    const answer = await (route === "devices" ? devicesPage(session, request) : run(request.url, session, tools));
-    if (response.raw === undefined) return write(response, answer);
-    return response.code(answer.status).headers(answer.headers).send(typeof answer.body === "string" ? answer.body : Readable.from(answer.body));
+    const result = await (route === "devices" ? devicesPage(session, request) : run(request.url, session, tools));
+    if (response.raw === undefined) return write(response, result);
+    return response.code(result.status).headers(result.headers).send(typeof result.body === "string" ? result.body : Readable.from(result.body));
   };
   [CurrentSession(), Req(), Res()].forEach((decorate, index) => decorate(Shop.prototype, route, index));
   const guards = route in GUARDS ? [UseGuards(requireLogin(GUARDS[route]))] : [];

@@ -2,9 +2,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, SettingsError } from "curfew";
 
-export const FRIEND = "https://friend.example";
-export const SETTINGS = { trustedOrigins: [FRIEND], crossSitePaths: ["/callback"] };
-export const CORS = { origin: FRIEND, credentials: true };
+export const TRUSTED_ORIGIN = "https://friend.example";
+export const SETTINGS = { trustedOrigins: [TRUSTED_ORIGIN], crossSitePaths: ["/callback"] };
+export const CORS = { origin: TRUSTED_ORIGIN, credentials: true };
 export const PORT = Number(process.env.PORT);
 
 /** The options of the guard of each guarded route. */
@@ -28,7 +28,7 @@ async function rotation({ session, query: { action, user, mode }, json }) {
   return { headers: { ...JSON_TYPE, ...PUBLIC }, body: JSON.stringify({ jwt: session.jwt, refresh_token: session.refreshToken }) };
 }
 
-async function* everyTenth(count, line) {
+async function* streamLines(count, line) {
   for (let index = 0; index < count; index++) {
     yield Buffer.from(line());
     await sleep(100);
@@ -59,8 +59,8 @@ const HANDLERS = {
   logout: ({ session }) => session.logout(),
   "logout-everywhere": ({ session, query }) => session.logoutEverywhere({ keepThis: query.keep === "1" }),
   factor: ({ session }) => session.addFactor("otp"),
-  download: ({ query }) => ({ headers: { "content-type": "text/csv" }, body: everyTenth(Number(query.rows), () => "a,b\n") }),
-  events: ({ session }) => ({ headers: { "content-type": "text/event-stream" }, body: everyTenth(Infinity, () => `data: ${session.claims.role}\n\n`) }),
+  download: ({ query }) => ({ headers: { "content-type": "text/csv" }, body: streamLines(Number(query.rows), () => "a,b\n") }),
+  events: ({ session }) => ({ headers: { "content-type": "text/event-stream" }, body: streamLines(Infinity, () => `data: ${session.claims.role}\n\n`) }),
   client: async ({ json }) => ({ headers: JSON_TYPE, body: JSON.stringify(await (client ??= new Client()).request(await json())) }),
 };
 
@@ -98,9 +98,9 @@ export function toResponse({ status, headers, body }) {
 /** Writes as applications do: it stops only when it sees that the response has closed. */
 export async function write(response, { status, headers, body }) {
   response.writeHead(status, headers);
-  for await (const part of typeof body === "string" ? [body] : body) {
+  for await (const chunk of typeof body === "string" ? [body] : body) {
     if (response.closed) return;
-    response.write(part);
+    response.write(chunk);
   }
   response.end();
 }

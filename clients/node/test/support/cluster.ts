@@ -5,19 +5,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, type RevokeRequest, type SessionsEnded } from "../../src/index.js";
 import { type RunningNode, startNodes } from "../../src/testing/node.js";
 
-const PATIENCE_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 
 /** The binary under test. */
-export const program = resolve(process.env.CURFEW_BIN ?? "../../target/debug/curfew");
+export const binary = resolve(process.env.CURFEW_BIN ?? "../../target/debug/curfew");
 
 /** For the option `skip` of a test: why there is no node, or `false`. */
-export const noNode: string | false = existsSync(program) ? false : "no node: set CURFEW_BIN, or run `cargo build`";
+export const missingBinary: string | false = existsSync(binary) ? false : "no node: set CURFEW_BIN, or run `cargo build`";
 
 /** Waits for a fact. Rejects if it does not come true. */
-export async function until(what: string, isSo: () => boolean | Promise<boolean>, patienceMs = PATIENCE_MS): Promise<void> {
-  const deadline = performance.now() + patienceMs;
-  while (!(await isSo())) {
-    if (performance.now() > deadline) throw new Error(`not within ${patienceMs} ms: ${what}`);
+export async function waitUntil(description: string, condition: () => boolean | Promise<boolean>, timeoutMs = TIMEOUT_MS): Promise<void> {
+  const deadline = performance.now() + timeoutMs;
+  while (!(await condition())) {
+    if (performance.now() > deadline) throw new Error(`not within ${timeoutMs} ms: ${description}`);
     await sleep(5);
   }
 }
@@ -39,7 +39,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   static async start(size: 1 | 3 = 1, settings: Record<string, string> = {}): Promise<Cluster> {
-    return new Cluster(await startNodes(size, { program, settings }));
+    return new Cluster(await startNodes(size, { program: binary, settings }));
   }
 
   /** The settings of a client or a verifier of this cluster. */

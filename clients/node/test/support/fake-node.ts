@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 
 /** What a fake node has received. */
-export interface Received {
+export interface RecordedRequest {
   readonly method: string | undefined;
   readonly url: string | undefined;
   readonly headers: IncomingMessage["headers"];
@@ -12,24 +12,24 @@ export interface Received {
 
 /** An HTTP server that stands for a node which does what no real node does on demand. */
 export class FakeNode implements AsyncDisposable {
-  readonly received: Received[] = [];
+  readonly received: RecordedRequest[] = [];
   readonly #server: Server;
 
-  private constructor(answer: (request: Received, response: ServerResponse) => void) {
+  private constructor(handler: (request: RecordedRequest, response: ServerResponse) => void) {
     this.#server = createServer((request, response) => {
-      const pieces: Buffer[] = [];
-      request.on("data", (piece: Buffer) => pieces.push(piece));
+      const chunks: Buffer[] = [];
+      request.on("data", (chunk: Buffer) => chunks.push(chunk));
       request.on("end", () => {
         const { method, url, headers } = request;
-        const received = { method, url, headers, body: Buffer.concat(pieces).toString() };
+        const received = { method, url, headers, body: Buffer.concat(chunks).toString() };
         this.received.push(received);
-        answer(received, response);
+        handler(received, response);
       });
     });
   }
 
-  static async start(answer: (request: Received, response: ServerResponse) => void): Promise<FakeNode> {
-    const node = new FakeNode(answer);
+  static async start(handler: (request: RecordedRequest, response: ServerResponse) => void): Promise<FakeNode> {
+    const node = new FakeNode(handler);
     await once(node.#server.listen(0, "127.0.0.1"), "listening");
     return node;
   }

@@ -4,7 +4,7 @@ import { spec, type TestEvent } from "node:test/reporters";
 
 export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   const skips: string[] = [];
-  async function* noteSkips(): AsyncGenerator<TestEvent> {
+  async function* collectSkips(): AsyncGenerator<TestEvent> {
     for await (const event of events) {
       if (event.type === "test:pass" && (event.data.skip ?? event.data.todo) !== undefined) {
         skips.push(`SKIPPED ${event.data.name}: ${String(event.data.skip ?? event.data.todo)}\n`);
@@ -12,7 +12,7 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
       yield event;
     }
   }
-  yield* Readable.from(noteSkips()).pipe(new spec()) as AsyncIterable<string>;
+  yield* Readable.from(collectSkips()).pipe(new spec()) as AsyncIterable<string>;
   yield* skips;
   if (skips.length > 0 && process.env.CURFEW_FORBID_SKIPS) {
     process.exitCode = 1;

@@ -2,7 +2,7 @@
 import { generateKeyPairSync, sign } from "node:crypto";
 import { Refused } from "../../src/errors.js";
 import { Core } from "../../src/verifier/core.js";
-import { readKeys } from "../../src/verifier/tokens/keys.js";
+import { parseJwks } from "../../src/verifier/tokens/keys.js";
 import { Tracker } from "../../src/verifier/feed/tracker.js";
 import { Watches } from "../../src/verifier/watches.js";
 
@@ -14,7 +14,7 @@ export function sessionId(letter: string): string {
 }
 
 export class TestVerifier {
-  readonly clock = { bootMs: 5_000, wallMs: START_MS, sleptMs: 0 };
+  readonly clock = { bootMs: 5_000, wallMs: START_MS, suspendedMs: 0 };
   readonly core: Core;
   readonly watches: Watches;
   readonly tracker: Tracker;
@@ -24,15 +24,15 @@ export class TestVerifier {
   /** A verifier that is fresh, and knows the key. */
   constructor() {
     const { clock } = this;
-    const clocks = { bootUs: () => clock.bootMs * 1000, wallMs: () => clock.wallMs, slept: () => [clock.sleptMs, clock.sleptMs] as const };
+    const clocks = { bootUs: () => clock.bootMs * 1000, wallMs: () => clock.wallMs, suspendedMs: () => [clock.suspendedMs, clock.suspendedMs] as const };
     this.core = new Core({ issuers: ["https://id.example.com"], audience: "curfew", leewayMs: 5_000 }, clocks);
     this.watches = new Watches(this.core);
     this.tracker = new Tracker(this.core, this.watches);
-    this.core.keyRequests.begun();
-    this.core.setKeys(readKeys(Buffer.from(JSON.stringify(this.jwks))));
-    this.tracker.asked("list");
-    this.tracker.list(Buffer.from(JSON.stringify({ ...this.#freshnessFields(), revocations: [], position: `${CLUSTER}.100`, nonce: "list", next_cursor: null })));
-    this.tracker.asked("stream");
+    this.core.keyFetch.beginFetch();
+    this.core.setKeys(parseJwks(Buffer.from(JSON.stringify(this.jwks))));
+    this.tracker.registerNonce("list");
+    this.tracker.handleListPage(Buffer.from(JSON.stringify({ ...this.#freshnessFields(), revocations: [], position: `${CLUSTER}.100`, nonce: "list", next_cursor: null })));
+    this.tracker.registerNonce("stream");
     this.tracker.reset();
     this.send("hello", { ...this.#freshnessFields(), cluster: CLUSTER, subscriber: "1-a", heartbeat_ms: 250, nonce: "stream" });
   }
@@ -54,7 +54,7 @@ export class TestVerifier {
   }
 
   /** Time passes, and a heartbeat arrives. */
-  beat(ms = 0): void {
+  heartbeat(ms = 0): void {
     this.clock.bootMs += ms;
     this.clock.wallMs += ms;
     this.send("heartbeat", this.#freshnessFields());

@@ -12,9 +12,9 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Settings } from "../../src/settings.js";
 
-let aheadMs = 0;
+let offsetMs = 0;
 const systemNow = Date.now.bind(Date);
-Date.now = () => systemNow() + aheadMs;
+Date.now = () => systemNow() + offsetMs;
 
 // Imported after the change of the clock, because the verifier binds the clock at its import.
 const { Refused, Verifier } = await import("../../src/index.js");
@@ -33,23 +33,23 @@ function verdict(jwt: string): string {
 }
 
 for await (const line of createInterface(process.stdin)) {
-  const [order, value = "", jwt = ""] = line.split(" ");
-  if (order === "verify") console.log(verdict(value));
-  else if (order === "block") {
+  const [command, value = "", jwt = ""] = line.split(" ");
+  if (command === "verify") console.log(verdict(value));
+  else if (command === "block") {
     console.log("blocking");
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(value));
     console.log(verdict(jwt));
-  } else if (order === "jump") {
-    aheadMs += Number(value);
+  } else if (command === "jump") {
+    offsetMs += Number(value);
     console.log("done");
-  } else if (order === "await") {
+  } else if (command === "await") {
     while (verdict(jwt) !== value) await sleep(1);
     console.log(value);
-  } else if (order === "watch") {
+  } else if (command === "watch") {
     while (verdict(value) !== "accepted") await sleep(5);
     verifier.watch(verifier.verify(value), () => {
-      const refusedAt = process.hrtime.bigint();
-      console.log(verdict(value) === "accepted" ? "not refused" : String(refusedAt));
+      const rejectedAt = process.hrtime.bigint();
+      console.log(verdict(value) === "accepted" ? "not refused" : String(rejectedAt));
     });
     console.log("watching");
   }

@@ -5,14 +5,14 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 
-const PROGRAM = join(__dirname, "service-process.mjs");
+const SCRIPT = join(__dirname, "service-process.mjs");
 
 export class Service implements AsyncDisposable {
   readonly #process: ChildProcessByStdio<Writable, Readable, null>;
   readonly #lines: AsyncIterator<string>;
 
   private constructor(settings: object) {
-    this.#process = spawn(process.execPath, [PROGRAM, JSON.stringify(settings)], { stdio: ["pipe", "pipe", "inherit"] });
+    this.#process = spawn(process.execPath, [SCRIPT, JSON.stringify(settings)], { stdio: ["pipe", "pipe", "inherit"] });
     this.#lines = createInterface(this.#process.stdout)[Symbol.asyncIterator]();
   }
 
@@ -25,8 +25,8 @@ export class Service implements AsyncDisposable {
   }
 
   /** Sends a command without waiting for the response. */
-  send(order: string): void {
-    this.#process.stdin.write(`${order}\n`);
+  send(command: string): void {
+    this.#process.stdin.write(`${command}\n`);
   }
 
   /** The next line that the service says. */
@@ -36,8 +36,8 @@ export class Service implements AsyncDisposable {
   }
 
   /** Sends a command and returns the response. */
-  async ask(order: string): Promise<string> {
-    this.send(order);
+  async request(command: string): Promise<string> {
+    this.send(command);
     return this.read();
   }
 
@@ -46,8 +46,8 @@ export class Service implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    const ended = once(this.#process, "exit");
+    const exited = once(this.#process, "exit");
     this.#process.kill("SIGKILL");
-    await ended;
+    await exited;
   }
 }

@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, devices, requireLogin } from "../../src/express.js";
-import { Cluster, noNode } from "../support/cluster.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("acting as a user", { skip: noNode, timeout: 60_000 }, () => {
+describe("acting as a user", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let shop: TestServer;
   let middleware: ReturnType<typeof curfew>;
@@ -44,7 +44,7 @@ describe("acting as a user", { skip: noNode, timeout: 60_000 }, () => {
     const [staff, user] = [new Browser(shop.url), new Browser(shop.url)];
     assert.equal((await staff.post("/act")).status, 401, "nobody can act without a login");
     await staff.post("/login", { "x-user": "support-1" });
-    const own = new Map(staff.cookies);
+    const staffCookies = new Map(staff.cookies);
     assert.equal((await staff.post("/act")).status, 200);
     assert.equal((await staff.get("/who")).text, '["ada","support-1"]');
     for (const { status, code } of [await staff.get("/devices"), await staff.post("/devices?end=others")]) {
@@ -55,7 +55,7 @@ describe("acting as a user", { skip: noNode, timeout: 60_000 }, () => {
     assert.equal((await user.get("/who")).text, '["ada",null]');
     assert.match((await user.get("/devices")).text, /<h2>Support<\/h2><p>Last seen .* ticket 4711/);
 
-    await cluster.revoke({ session_token: own.get("session") ?? "" });
+    await cluster.revoke({ session_token: staffCookies.get("session") ?? "" });
     assert.equal((await staff.get("/who")).status, 401);
     assert.equal((await user.get("/who")).status, 200);
   });

@@ -9,10 +9,10 @@ import { Browser } from "./support/browser.js";
 import { listen } from "./support/server.js";
 
 const sessions = new Sessions();
-const ofAda = (): Request => new Request("https://shop.example/", { headers: cluster.login("ada").headers });
+const loggedInRequest = (): Request => new Request("https://shop.example/", { headers: cluster.login("ada").headers });
 
 test("page that fetches its own endpoint is private", async () => {
-  const request = ofAda();
+  const request = loggedInRequest();
   const { headers } = await sessions.fetch(request, async () => {
     const inner = await sessions.fetch(request, (session) => new Response(session.userId));
     return new Response(await inner.text());
@@ -22,16 +22,16 @@ test("page that fetches its own endpoint is private", async () => {
 });
 
 test("no cache stores a copied cookie", async () => {
-  for (const [name, wanted] of [["__Host-session", "no-store"], ["session", "no-store"], ["my-session", null]]) {
-    const response = await sessions.fetch(ofAda(), () => new Response(null, { headers: [["set-cookie", "a=b"], ["set-cookie", `${name}=x`]] }));
-    assert.equal(response.headers.get("cache-control"), wanted);
+  for (const [name, expected] of [["__Host-session", "no-store"], ["session", "no-store"], ["my-session", null]]) {
+    const response = await sessions.fetch(loggedInRequest(), () => new Response(null, { headers: [["set-cookie", "a=b"], ["set-cookie", `${name}=x`]] }));
+    assert.equal(response.headers.get("cache-control"), expected);
   }
 });
 
 test("only s-maxage shares the page of a user", async () => {
-  for (const [own = "", wanted = own] of [["max-age=9, Public", "private, max-age=9"], ["private"], ["public, s-maxage=9"], ["no-store"]]) {
-    const response = await sessions.fetch(ofAda(), (session) => new Response(session.userId, { headers: { "cache-control": own } }));
-    assert.equal(response.headers.get("cache-control"), wanted);
+  for (const [original = "", expected = original] of [["max-age=9, Public", "private, max-age=9"], ["private"], ["public, s-maxage=9"], ["no-store"]]) {
+    const response = await sessions.fetch(loggedInRequest(), (session) => new Response(session.userId, { headers: { "cache-control": original } }));
+    assert.equal(response.headers.get("cache-control"), expected);
   }
 });
 

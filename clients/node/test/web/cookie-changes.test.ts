@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { Client } from "../../src/index.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 
-type Ask = (action: keyof typeof ACTIONS, cookie?: string, headers?: Record<string, string>) => Promise<Response>;
+type SendRequest = (action: keyof typeof ACTIONS, cookie?: string, headers?: Record<string, string>) => Promise<Response>;
 
 const ACTIONS = {
   me: (session) => new Response(`${String(session.userId)} ${String(session.claims?.role)}`),
@@ -19,7 +19,7 @@ const ACTIONS = {
 const cookieOf = ({ headers }: Response): string => headers.get("set-cookie")?.split(";")[0] ?? "";
 const maxAgeOf = ({ headers }: Response): number => Number(/Max-Age=(\d+)/.exec(headers.get("set-cookie") ?? "")?.[1]);
 
-describe("changes of the cookie", { skip: noNode, timeout: 60_000 }, () => {
+describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -30,7 +30,7 @@ describe("changes of the cookie", { skip: noNode, timeout: 60_000 }, () => {
   after(() => cluster.stop());
 
   /** Each shop stands for a process that has just started. */
-  function startShop(t: TestContext, domain?: string): Ask {
+  function startShop(t: TestContext, domain?: string): SendRequest {
     const sessions = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, domain });
     t.after(() => {
       sessions.close();
@@ -44,41 +44,41 @@ describe("changes of the cookie", { skip: noNode, timeout: 60_000 }, () => {
 
   test("session under the old name ends, and never counts", async (t) => {
     for (const [domain, oldName] of [["shop.example", "__Host-session"], [undefined, "__Secure-session"]] as const) {
-      const ask = startShop(t, domain);
+      const send = startShop(t, domain);
       for (const action of ["login", "logout", "everywhere"] as const) {
         const old = await client.start({ user_id: "ada" });
         const status = async (): Promise<string> => (await client.get(old.session.session_id)).session.status;
         const cookie = `${oldName}=${old.session_token}; ${oldName}=cft_${"x".repeat(20)}`;
-        assert.equal(await (await ask("me", cookie)).text(), "null undefined");
-        assert.equal((await ask(action, cookie, { origin: "https://other.example" })).ok, false);
+        assert.equal(await (await send("me", cookie)).text(), "null undefined");
+        assert.equal((await send(action, cookie, { origin: "https://other.example" })).ok, false);
         assert.equal(await status(), "active");
-        assert.equal((await ask(action, action === "everywhere" ? `${cookie}; ${cookieOf(await ask("login"))}` : cookie)).status, 200);
+        assert.equal((await send(action, action === "everywhere" ? `${cookie}; ${cookieOf(await send("login"))}` : cookie)).status, 200);
         assert.equal(await status(), "revoked");
       }
     }
   });
 
   test("extend gives the cookie the new age", async (t) => {
-    const ask = startShop(t);
-    const login = await ask("login");
-    const extended = await ask("extend", cookieOf(login));
+    const send = startShop(t);
+    const login = await send("login");
+    const extended = await send("extend", cookieOf(login));
     assert.deepEqual([maxAgeOf(login), maxAgeOf(extended), cookieOf(extended)], [600, 7200, cookieOf(login)]);
-    assert.equal(cookieOf(await ask("me", cookieOf(login))), "");
+    assert.equal(cookieOf(await send("me", cookieOf(login))), "");
   });
 
   test("cookie follows an extension from elsewhere", async (t) => {
-    const ask = startShop(t);
-    const cookie = cookieOf(await ask("login"));
+    const send = startShop(t);
+    const cookie = cookieOf(await send("login"));
     assert.equal(cookieOf(await startShop(t)("me", cookie)), "");
     let sessionId = "";
-    await until("the extension has a millisecond of its own", async () => {
+    await waitUntil("the extension has a millisecond of its own", async () => {
       const { session } = await client.authenticate({ session_token: cookie.split("=")[1] ?? "", extend_seconds: 7200 });
       sessionId = session.session_id;
       return session.expires_at.slice(-4) !== session.started_at.slice(-4);
     });
     // The change has the shop renew its JWT now.
     await client.change(sessionId, { claims: { role: "admin" }, apply: "now", confirm: "everywhere" });
-    for (const shop of [ask, startShop(t)]) {
+    for (const shop of [send, startShop(t)]) {
       assert.equal(cookieOf(await shop("shared", cookie)), "");
       const page = await shop("me", cookie);
       assert.deepEqual([await page.text(), cookieOf(page), page.headers.get("cache-control")], ["bob admin", cookie, "no-store"]);

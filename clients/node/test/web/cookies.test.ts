@@ -1,21 +1,21 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cookieValues, setCookie } from "../../src/web/cookies/cookies.js";
+import { cookieValues, serializeCookie } from "../../src/web/cookies/cookies.js";
 import { CrossSitePolicy } from "../../src/web/cookies/cross-site.js";
-import { JwtMemory } from "../../src/web/identity/jwt-memory.js";
+import { JwtCache } from "../../src/web/identity/jwt-memory.js";
 import type { WebRequest } from "../../src/web/request.js";
 import { SessionCookie } from "../../src/web/cookies/session-cookie.js";
 import type { WebSettings } from "../../src/web/sessions.js";
 
 const TOKEN = `cft_${"a".repeat(43)}`;
-const SESSION = { last_seen_at: "2026-01-01T10:00:00.000Z", expires_at: "2026-01-01T11:00:00.000Z" } as Parameters<SessionCookie["make"]>[2];
+const SESSION = { last_seen_at: "2026-01-01T10:00:00.000Z", expires_at: "2026-01-01T11:00:00.000Z" } as Parameters<SessionCookie["create"]>[2];
 
 function cookieOf(settings: WebSettings): SessionCookie {
   return new SessionCookie(settings, new CrossSitePolicy(settings));
 }
 
-function request(headers: Record<string, string> = {}, facts: Partial<WebRequest> = {}): WebRequest {
-  return { method: "GET", secure: true, host: "shop.example", ip: null, header: (name) => headers[name] ?? null, ...facts };
+function request(headers: Record<string, string> = {}, overrides: Partial<WebRequest> = {}): WebRequest {
+  return { method: "GET", secure: true, host: "shop.example", ip: null, header: (name) => headers[name] ?? null, ...overrides };
 }
 
 test("cookies are read with quotes, without a value and several times", () => {
@@ -33,40 +33,40 @@ test("only values that look like session tokens count", () => {
 });
 
 test("cookie is secure everywhere but on plain HTTP at localhost", () => {
-  const line = (settings: WebSettings, at: WebRequest): string => setCookie(cookieOf(settings).make(at, TOKEN, SESSION));
+  const cookieHeader = (settings: WebSettings, webRequest: WebRequest): string => serializeCookie(cookieOf(settings).create(webRequest, TOKEN, SESSION));
   const attributes = `${TOKEN}; Path=/; Max-Age=3600; HttpOnly`;
-  assert.equal(line({}, request()), `__Host-session=${attributes}; Secure; SameSite=Lax`);
+  assert.equal(cookieHeader({}, request()), `__Host-session=${attributes}; Secure; SameSite=Lax`);
   for (const host of ["localhost:3000", "127.0.0.1", "shop.localhost:80", "[::1]:3000"]) {
-    assert.equal(line({}, request({}, { secure: false, host })), `session=${attributes}; SameSite=Lax`);
-    assert.equal(line({}, request({}, { secure: true, host })), `__Host-session=${attributes}; Secure; SameSite=Lax`);
+    assert.equal(cookieHeader({}, request({}, { secure: false, host })), `session=${attributes}; SameSite=Lax`);
+    assert.equal(cookieHeader({}, request({}, { secure: true, host })), `__Host-session=${attributes}; Secure; SameSite=Lax`);
   }
   for (const host of ["shop.example", "localhost.example", "127.0.0.1.example", ""]) {
-    assert.match(line({}, request({}, { secure: false, host })), /^__Host-session=.*; Secure/);
+    assert.match(cookieHeader({}, request({}, { secure: false, host })), /^__Host-session=.*; Secure/);
   }
-  const hidden = request({ origin: "https://shop.example" }, { secure: false, host: "127.0.0.1:3000" });
-  assert.match(line({}, hidden), /^__Host-session=/, "a proxy hides the address, but the browser tells it");
-  assert.match(line({ domain: "shop.example" }, request()), /^__Secure-session=.*; Domain=shop\.example;/);
-  assert.match(line({ cookie: "sid" }, request()), /^sid=.*; Secure/);
+  const proxied = request({ origin: "https://shop.example" }, { secure: false, host: "127.0.0.1:3000" });
+  assert.match(cookieHeader({}, proxied), /^__Host-session=/, "a proxy hides the address, but the browser tells it");
+  assert.match(cookieHeader({ domain: "shop.example" }, request()), /^__Secure-session=.*; Domain=shop\.example;/);
+  assert.match(cookieHeader({ cookie: "sid" }, request()), /^sid=.*; Secure/);
   const local = { secure: false, host: "localhost" };
-  assert.match(line({ secure: true }, request({}, local)), /^__Host-session=.*; Secure/);
-  assert.equal(line({ secure: false }, request()), `session=${attributes}; SameSite=Lax`);
-  assert.equal(line({ domain: "shop.example" }, request({ "user-agent": "Firefox/130.0" }, local)), `__Secure-session=${attributes}; Secure; SameSite=Lax`);
-  assert.match(line({ trustedOrigins: ["https://admin.shop.example"] }, request()), /SameSite=Lax$/);
-  assert.match(line({ trustedOrigins: ["https://friend.example"], sameSite: "lax" }, request()), /SameSite=Lax$/);
-  assert.match(line({ sameSite: "none" }, request()), /SameSite=None$/);
+  assert.match(cookieHeader({ secure: true }, request({}, local)), /^__Host-session=.*; Secure/);
+  assert.equal(cookieHeader({ secure: false }, request()), `session=${attributes}; SameSite=Lax`);
+  assert.equal(cookieHeader({ domain: "shop.example" }, request({ "user-agent": "Firefox/130.0" }, local)), `__Secure-session=${attributes}; Secure; SameSite=Lax`);
+  assert.match(cookieHeader({ trustedOrigins: ["https://admin.shop.example"] }, request()), /SameSite=Lax$/);
+  assert.match(cookieHeader({ trustedOrigins: ["https://friend.example"], sameSite: "lax" }, request()), /SameSite=Lax$/);
+  assert.match(cookieHeader({ sameSite: "none" }, request()), /SameSite=None$/);
 });
 
 test("wrong cookie settings are refused", () => {
-  const ofCookie = [{ cookie: "a b" }, { cookie: "" }, { domain: "https://a.example" }, { cookie: "__Host-a", domain: "a.example" }, { secure: "true" }];
+  const cookieSettings = [{ cookie: "a b" }, { cookie: "" }, { domain: "https://a.example" }, { cookie: "__Host-a", domain: "a.example" }, { secure: "true" }];
   const origins = [["shop.example"], "https://shop.example", ["https://*.shop.example"]].map((trustedOrigins) => ({ trustedOrigins }));
-  for (const settings of [...ofCookie, ...origins, { sameSite: "Lax" }, { sameSite: "none", secure: false }, { crossSitePaths: ["callback"] }]) {
+  for (const settings of [...cookieSettings, ...origins, { sameSite: "Lax" }, { sameSite: "none", secure: false }, { crossSitePaths: ["callback"] }]) {
     assert.throws(() => cookieOf(settings as WebSettings), { name: "SettingsError" });
   }
 });
 
 test("requests from other sites are recognised", () => {
   const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/", "capacitor://localhost"] });
-  const post = (headers: Record<string, string>, facts: Partial<WebRequest> = {}): boolean => trusted.isForged(request(headers, { method: "POST", ...facts }));
+  const post = (headers: Record<string, string>, overrides: Partial<WebRequest> = {}): boolean => trusted.isForged(request(headers, { method: "POST", ...overrides }));
   assert.equal(post({ "sec-fetch-site": "same-origin" }), false);
   assert.equal(post({ "sec-fetch-site": "none" }), false);
   assert.equal(post({ "sec-fetch-site": "same-site" }), true);
@@ -86,14 +86,14 @@ test("requests from other sites are recognised", () => {
 });
 
 test("memory of JWTs is bounded, and keeps what is in use", () => {
-  const memory = new JwtMemory(10_000);
-  memory.set("used", "x".repeat(800));
+  const cache = new JwtCache(10_000);
+  cache.set("used", "x".repeat(800));
   for (let index = 0; index < 1000; index += 1) {
-    memory.set(String(index), "x".repeat(800));
-    assert.ok(memory.get("used") !== undefined);
-    assert.ok(memory.bytes <= 10_000);
+    cache.set(String(index), "x".repeat(800));
+    assert.ok(cache.get("used") !== undefined);
+    assert.ok(cache.bytes <= 10_000);
   }
-  assert.equal(memory.get("0"), undefined);
-  memory.set("huge", "x".repeat(20_000));
-  assert.equal(memory.bytes, 0);
+  assert.equal(cache.get("0"), undefined);
+  cache.set("huge", "x".repeat(20_000));
+  assert.equal(cache.bytes, 0);
 });

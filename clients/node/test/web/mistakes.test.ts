@@ -14,7 +14,7 @@ import Fastify, { type FastifyInstance } from "fastify";
 import * as forExpress from "../../src/express.js";
 import { curfew, requireLogin } from "../../src/fastify.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
-import { until } from "../support/cluster.js";
+import { waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen } from "./support/server.js";
 import { collectWarnings } from "./support/warnings.js";
@@ -44,10 +44,10 @@ test("guard behind its handler stops Express", async (t) => {
     const [wrong, right] = [framework.Router(), framework.Router()];
     wrong.get("/account", sendSecret, forExpress.requireLogin());
     right.route("/account").get(sendSecret).post(forExpress.requireLogin(), sendSecret);
-    for (const [router, wanted] of [[wrong, /does not guard \/account; put it before/], [right, /^secret$/]] as const) {
+    for (const [router, expected] of [[wrong, /does not guard \/account; put it before/], [right, /^secret$/]] as const) {
       const shop = await listen(framework().set("env", "test").use(forExpress.curfew(), router));
       t.after(shop.close);
-      assert.match((await new Browser(shop.url).get("/account")).text, wanted);
+      assert.match((await new Browser(shop.url).get("/account")).text, expected);
     }
   }
 });
@@ -76,14 +76,14 @@ test("guard of Express may follow each middleware", async (t) => {
   const withDefault = (_: unknown, __: unknown, done = (): void => undefined): void => {
     done();
   };
-  const byRequest = (req: express.Request): void => req.next?.();
+  const callsRequestNext = (req: express.Request): void => req.next?.();
   for (const framework of FRAMEWORKS) {
-    const app = framework().use(forExpress.curfew(), byRequest).use("/open", sendSecret);
+    const app = framework().use(forExpress.curfew(), callsRequestNext).use("/open", sendSecret);
     const shop = await listen(app.get("/", withDefault, forExpress.requireLogin(), sendSecret).use(forExpress.requireLogin()));
     t.after(shop.close);
     const browser = new Browser(shop.url);
     const responses = [await browser.get("/open"), await browser.get("/"), await browser.get("/", cluster.login("ada").headers)];
-    assert.deepEqual(responses.map((it) => it.status), [200, 401, 200]);
+    assert.deepEqual(responses.map((response) => response.status), [200, 401, 200]);
   }
 });
 
@@ -102,7 +102,7 @@ test("guard in onSend of Fastify says so", async (t) => {
   const app = Fastify().addHook("onSend", requireLogin() as () => void);
   await app.register(curfew);
   assert.equal((await app.get("/", secret).inject("/")).statusCode, 500);
-  await until("the process warns", () => warnings.some((it) => it.includes("after the response")));
+  await waitUntil("the process warns", () => warnings.some((warning) => warning.includes("after the response")));
 });
 
 test("misplaced guard of Fastify lets nobody in", async () => {
@@ -128,7 +128,7 @@ test("guard after each response of Fastify warns", async (t) => {
   const app = Fastify().addHook("onResponse", requireLogin());
   await app.register(curfew);
   await app.get("/", secret).inject("/");
-  await until("the process warns", () => warnings.some((it) => it.includes("after the response")));
+  await waitUntil("the process warns", () => warnings.some((warning) => warning.includes("after the response")));
 });
 
 test("upgrade without await has no user", async () => {
@@ -156,29 +156,29 @@ test("server that cannot cut a download warns once", async (t) => {
   const warnings = collectWarnings(t);
   const app = express().use(forExpress.curfew());
   const folder = await mkdtemp(join(tmpdir(), "curfew-"));
-  const [overTcp, overFile] = [await listen(app), createServer(app).listen(join(folder, "s"))];
+  const [tcpServer, unixServer] = [await listen(app), createServer(app).listen(join(folder, "s"))];
   t.after(async () => {
-    overTcp.close();
-    overFile.close();
+    tcpServer.close();
+    unixServer.close();
     await rm(folder, { recursive: true });
   });
-  await once(overFile, "listening");
-  const ask = async (socket: Socket, version: string): Promise<number> => {
+  await once(unixServer, "listening");
+  const countWarningsAfterRequest = async (socket: Socket, version: string): Promise<number> => {
     socket.write(`GET / HTTP/${version}\r\nHost: localhost\r\nConnection: close\r\n\r\n`);
     await once(socket.resume(), "close");
     return warnings.length;
   };
-  assert.equal(await ask(connect(Number(new URL(overTcp.url).port), "127.0.0.1"), "1.0"), 0);
-  for (const [version, count] of [["1.1", 0], ["1.0", 1], ["1.0", 1]] as const) assert.equal(await ask(connect(join(folder, "s")), version), count);
+  assert.equal(await countWarningsAfterRequest(connect(Number(new URL(tcpServer.url).port), "127.0.0.1"), "1.0"), 0);
+  for (const [version, count] of [["1.1", 0], ["1.0", 1], ["1.0", 1]] as const) assert.equal(await countWarningsAfterRequest(connect(join(folder, "s")), version), count);
   assert.match(warnings.join(), /Unix socket.*looks complete/);
 });
 
 test("fetch behind a proxy with HTTP/1.0 warns", async (t) => {
   const warnings = collectWarnings(t);
-  const ofNginx = new Request("http://localhost/", { headers: { connection: "close" } });
-  await new Sessions().fetch(ofNginx, () => new Response(), { httpVersion: "1.1" });
+  const nginxRequest = new Request("http://localhost/", { headers: { connection: "close" } });
+  await new Sessions().fetch(nginxRequest, () => new Response(), { httpVersion: "1.1" });
   assert.deepEqual(warnings, []);
-  await new Sessions().fetch(ofNginx, () => new Response());
+  await new Sessions().fetch(nginxRequest, () => new Response());
   assert.match(warnings.join(), /Fetch API cannot reset/);
 });
 

@@ -12,13 +12,13 @@ import { CurfewModule, CurrentSession, perSession, type RequestSession, requireL
 import { Browser } from "./support/browser.js";
 import { collectWarnings } from "./support/warnings.js";
 
-interface Shop extends ModuleMetadata {
+interface AppOptions extends ModuleMetadata {
   decorators?: MethodDecorator[];
   prepare?: (app: INestApplication) => void;
 }
 
 /** The only page names the user, the role, and how often the handler has run. */
-async function start(t: TestContext, { decorators = [], prepare, ...metadata }: Shop): Promise<Browser> {
+async function start(t: TestContext, { decorators = [], prepare, ...metadata }: AppOptions): Promise<Browser> {
   let calls = 0;
   class Pages {
     page({ userId, claims }: RequestSession): string {
@@ -42,7 +42,7 @@ async function start(t: TestContext, { decorators = [], prepare, ...metadata }: 
 
 test("perSession keeps the pages of sessions apart", async (t) => {
   const warnings = collectWarnings(t);
-  const shops: Shop[] = [{ decorators: [UseInterceptors(perSession(CacheInterceptor))] }, { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] }];
+  const shops: AppOptions[] = [{ decorators: [UseInterceptors(perSession(CacheInterceptor))] }, { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] }];
   for (const shop of shops) {
     const browser = await start(t, shop);
     const [ada, bob] = [cluster.login("ada", { claims: { role: "admin" } }), cluster.login("bob")];
@@ -70,23 +70,23 @@ test("plain CacheInterceptor gets a warning at the start", async (t) => {
   await start(t, { decorators: [UseInterceptors(CacheInterceptor)] });
   await start(t, { providers: [{ provide: APP_INTERCEPTOR, useClass: CacheInterceptor }] });
   await start(t, { prepare: (app) => app.useGlobalInterceptors(new CacheInterceptor(app.get(CACHE_MANAGER), new Reflector())) });
-  assert.equal(warnings.filter((it) => it.includes("perSession(CacheInterceptor)")).length, 3);
+  assert.equal(warnings.filter((warning) => warning.includes("perSession(CacheInterceptor)")).length, 3);
 });
 
 test("Nest 10 can skip no wrong guard", () => {
-  for (const guard of [requireLogin, ...[forExpress, forFastify].flatMap((it) => [it.requireLogin, it.requireLogin()])]) {
+  for (const guard of [requireLogin, ...[forExpress, forFastify].flatMap((adapter) => [adapter.requireLogin, adapter.requireLogin()])]) {
     assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /not a Nest guard/);
   }
 });
 
 const uncalled = requireLogin as unknown as CanActivate;
-const MISTAKES: Record<string, Shop> = {
+const MISTAKES: Record<string, AppOptions> = {
   "without the module": { imports: [], decorators: [UseGuards(requireLogin())] },
-  "without its call": { decorators: [UseGuards(uncalled)] },
-  "as a value without its call": { providers: [{ provide: APP_GUARD, useValue: uncalled }] },
-  "global without its call": { prepare: (app) => app.useGlobalGuards(uncalled) },
-  "of Express": { decorators: [UseGuards(forExpress.requireLogin())] },
-  "of Fastify": { decorators: [UseGuards(forFastify.requireLogin())] },
+  "that is not called": { decorators: [UseGuards(uncalled)] },
+  "provider that is not called": { providers: [{ provide: APP_GUARD, useValue: uncalled }] },
+  "that is global and not called": { prepare: (app) => app.useGlobalGuards(uncalled) },
+  "from Express": { decorators: [UseGuards(forExpress.requireLogin())] },
+  "from Fastify": { decorators: [UseGuards(forFastify.requireLogin())] },
 };
 
 for (const [name, shop] of Object.entries(MISTAKES)) {

@@ -6,9 +6,9 @@ import { join, resolve } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { promisify } from "node:util";
 import { freePorts } from "../../src/testing/node.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser, type Page } from "./support/browser.js";
-import { isOfNext, writePrograms } from "./support/page.js";
+import { isNextExample, writeExamples } from "./support/page.js";
 
 const FOLDER = resolve("build/next");
 const NEXT = resolve("node_modules/next/dist/bin/next");
@@ -19,11 +19,11 @@ const LAYOUT = `export default function Layout({ children }) {
 const DEVICES = `import { devices } from "curfew/next";
 export const { GET, POST } = devices();`;
 
-const PLAIN = `import { curfew, route } from "curfew/next";
+const UNWRAPPED_ROUTE = `import { curfew, route } from "curfew/next";
 export const GET = async () => new Response((await curfew()).userId);
 export const POST = route(GET);`;
 
-const ODD = `import { curfew } from "curfew/next";
+const UNAWAITED_ROUTE = `import { curfew } from "curfew/next";
 export function POST() {
   try {
     return new Response(curfew().userId === null ? "refused" : "secret");
@@ -35,41 +35,41 @@ export function POST() {
 const INSTRUMENTATION = `import { configure } from "curfew/next";
 export const register = () => configure({ cookie: "sid" });`;
 
-describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
+describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
   let cluster: Cluster;
   let server: ChildProcess;
   let browser: Browser;
 
   before(async () => {
-    await writePrograms(FOLDER, isOfNext);
+    await writeExamples(FOLDER, isNextExample);
     await writeFile(join(FOLDER, "app/layout.js"), LAYOUT);
     await writeFile(join(FOLDER, "instrumentation.js"), INSTRUMENTATION);
     await mkdir(join(FOLDER, "app/devices"));
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
     await mkdir(join(FOLDER, "app/plain"));
-    await writeFile(join(FOLDER, "app/plain/route.js"), PLAIN);
+    await writeFile(join(FOLDER, "app/plain/route.js"), UNWRAPPED_ROUTE);
     await mkdir(join(FOLDER, "app/odd"));
-    await writeFile(join(FOLDER, "app/odd/route.js"), ODD);
+    await writeFile(join(FOLDER, "app/odd/route.js"), UNAWAITED_ROUTE);
     cluster = await Cluster.start();
     const build = next("build");
     assert.equal(await new Promise((exited) => build.on("exit", exited)), 0, "next build");
     const [port = 0] = await freePorts(1);
     server = next("start", "--hostname", "127.0.0.1", "--port", String(port));
     browser = new Browser(`http://127.0.0.1:${port}`);
-    await until("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200);
+    await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200);
   });
   after(async () => {
     server.kill();
     await cluster.stop();
   });
 
-  function next(...all: string[]): ChildProcess {
+  function next(...args: string[]): ChildProcess {
     const env = { ...process.env, CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, NEXT_TELEMETRY_DISABLED: "1" };
-    return spawn(process.execPath, [NEXT, ...all], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
+    return spawn(process.execPath, [NEXT, ...args], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
   /** Presses the button of a page, whose form calls a server action. */
-  async function press(path: string): Promise<Page> {
+  async function submitForm(path: string): Promise<Page> {
     const action = /name="(\$ACTION_ID_\w+)"/.exec((await browser.get(path)).text)?.[1] ?? "";
     const body = `--edge\r\nContent-Disposition: form-data; name="${action}"\r\n\r\n\r\n--edge--\r\n`;
     return browser.post(path, { "content-type": "multipart/form-data; boundary=edge", origin: browser.origin }, body);
@@ -78,19 +78,19 @@ describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
   test("actions log in and out, and pages, proxy and routes know the user", async () => {
     assert.equal((await browser.get("/account")).headers.location, "/");
     assert.equal((await browser.get("/api/me")).code, "token_missing");
-    assert.equal((await press("/")).headers.location, "/account");
+    assert.equal((await submitForm("/")).headers.location, "/account");
     assert.match((await browser.get("/account")).text, /Hello.*ada/);
     assert.equal((await browser.get("/api/me")).text, '{"userId":"ada"}');
     assert.match((await browser.get("/devices")).text, /This device/);
     const ended = await browser.post("/devices?end=others", { "content-type": "text/plain", origin: browser.origin });
     assert.equal(new URL(ended.headers.location ?? "", `${browser.origin}/devices`).pathname, "/devices");
     assert.equal((await browser.post("/devices?end=others", { origin: "https://evil.example" })).status, 403);
-    assert.equal((await press("/account")).headers.location, "/");
+    assert.equal((await submitForm("/account")).headers.location, "/");
     assert.equal((await browser.get("/api/me")).status, 401);
   });
 
   test("route handler that calls curfew() discourages caches", async () => {
-    await press("/");
+    await submitForm("/");
     const plain = await browser.get("/plain");
     assert.match(`${plain.text} ${String(plain.headers["set-cookie"])}`, /^ada curfew-private=;/);
     const { text, headers } = await browser.post("/plain", { origin: browser.origin });
@@ -98,10 +98,10 @@ describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   test("only a request with a body escapes the guard", async () => {
-    assert.doesNotMatch(String((await press("/")).headers["set-cookie"]), /curfew-private/);
+    assert.doesNotMatch(String((await submitForm("/")).headers["set-cookie"]), /curfew-private/);
     assert.equal((await browser.get("/account")).headers["set-cookie"], undefined);
-    const likeAnAction = { origin: browser.origin, "content-type": "multipart/form-data", "content-length": "0" };
-    assert.match(String((await browser.get("/plain", likeAnAction)).headers["set-cookie"]), /^curfew-private=;/);
+    const actionHeaders = { origin: browser.origin, "content-type": "multipart/form-data", "content-length": "0" };
+    assert.match(String((await browser.get("/plain", actionHeaders)).headers["set-cookie"]), /^curfew-private=;/);
   });
 
   test("session without await has no user", async () => {
@@ -109,12 +109,12 @@ describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   test("revoked session loses its cookie, and an outage keeps it", async () => {
-    await press("/");
+    await submitForm("/");
     await cluster.revoke({ user_id: "ada" });
-    await until("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
-    await press("/");
+    await waitUntil("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
+    await submitForm("/");
     await cluster.nodes[0]?.kill();
-    await until("the verifier is stale", async () => (await browser.get("/account")).status === 503);
+    await waitUntil("the verifier is stale", async () => (await browser.get("/account")).status === 503);
     assert.deepEqual([...browser.cookies.keys()], ["sid"]);
   });
 

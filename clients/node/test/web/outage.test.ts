@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("outage", { skip: noNode, timeout: 60_000 }, () => {
+describe("outage", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let shop: TestServer;
   let middleware: ReturnType<typeof curfew>;
@@ -42,16 +42,16 @@ describe("outage", { skip: noNode, timeout: 60_000 }, () => {
     assert.equal((await browser.get("/account")).text, "ada");
 
     await Promise.all(cluster.nodes.slice(1).map((node) => node.kill()));
-    await until("the verifier is stale", () => !middleware.sessions.verifier.status.fresh);
-    const refused = await browser.get("/account");
-    assert.equal(refused.status, 503);
-    assert.match(refused.headers["retry-after"] ?? "", /^\d+$/);
+    await waitUntil("the verifier is stale", () => !middleware.sessions.verifier.status.fresh);
+    const rejected = await browser.get("/account");
+    assert.equal(rejected.status, 503);
+    assert.match(rejected.headers["retry-after"] ?? "", /^\d+$/);
     assert.equal((await browser.post("/logout")).status, 503);
     assert.equal((await browser.get("/account", { cookie: "theme=dark" })).status, 401, "visitors do not notice");
     assert.equal(browser.cookies.size, 1);
 
     await Promise.all(cluster.nodes.map((node) => node.restart()));
-    await until("the user is logged in again", async () => (await browser.get("/account")).status === 200);
+    await waitUntil("the user is logged in again", async () => (await browser.get("/account")).status === 200);
     assert.equal((await browser.post("/logout")).status, 200);
     assert.equal(browser.cookies.size, 0);
   });

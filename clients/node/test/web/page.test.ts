@@ -8,21 +8,21 @@ import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { WebSocket } from "ws";
 import { freePorts } from "../../src/testing/node.js";
-import { Cluster, noNode, program, until } from "../support/cluster.js";
+import { Cluster, missingBinary, binary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { isOfNext, verifierProgram, writePrograms } from "./support/page.js";
+import { isNextExample, verifierExample, writeExamples } from "./support/page.js";
 
 const FOLDER = resolve("build/page");
 const exec = promisify(execFile);
-const tried = new Set<string>();
+const tested = new Set<string>();
 
-describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
+describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () => {
   let cluster: Cluster;
-  let programs: string[];
+  let examples: string[];
   const processes = new Set<ChildProcess>();
 
   before(async () => {
-    programs = await writePrograms(FOLDER, (name) => !isOfNext(name));
+    examples = await writeExamples(FOLDER, (name) => !isNextExample(name));
     cluster = await Cluster.start();
   });
   after(async () => {
@@ -31,7 +31,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   function run(name: string, env: Record<string, string> = {}): ChildProcess {
-    tried.add(name);
+    tested.add(name);
     const settings = { CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, ...env };
     const child = spawn(process.execPath, [join(FOLDER, name)], { env: { ...process.env, ...settings }, stdio: ["ignore", "pipe", "inherit"] });
     processes.add(child);
@@ -43,7 +43,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
     const [port = 0] = await freePorts(1);
     run(name, { PORT: String(port) });
     const browser = new Browser(`http://127.0.0.1:${port}`);
-    await until("the server answers", async () => (await browser.get("/").catch(() => null)) !== null);
+    await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null)) !== null);
     return browser;
   }
 
@@ -77,7 +77,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
     });
 
     test("nest-shop.ts, with the types as older projects find them", async () => {
-      tried.add("nest-shop.ts");
+      tested.add("nest-shop.ts");
       await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
       const options = "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
       await exec(process.execPath, [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"], { cwd: FOLDER });
@@ -101,7 +101,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   test("src/hooks.server.js", async () => {
-    tried.add("src/hooks.server.js");
+    tested.add("src/hooks.server.js");
     Object.assign(process.env, { CURFEW_URL: cluster.urls[0], CURFEW_API_KEY: cluster.apiKey });
     const hooks = (await import(pathToFileURL(join(FOLDER, "src/hooks.server.js")).href)) as { init(): void; handle(input: object): Promise<Response> };
     hooks.init();
@@ -113,7 +113,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   test("shop.test.js passes in Vitest, and its kind in Jest", async () => {
-    tried.add("shop.test.js");
+    tested.add("shop.test.js");
     await cp("test/runners", FOLDER, { recursive: true });
     const options = { cwd: FOLDER, env: { PATH: process.env.PATH } };
     await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "shop.test.js"], options);
@@ -121,9 +121,9 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
   });
 
   test("real-node.test.js passes in Vitest", async () => {
-    tried.add("real-node.test.js");
+    tested.add("real-node.test.js");
     await cp("test/runners", FOLDER, { recursive: true });
-    const options = { cwd: FOLDER, env: { PATH: process.env.PATH, CURFEW_BIN: program } };
+    const options = { cwd: FOLDER, env: { PATH: process.env.PATH, CURFEW_BIN: binary } };
     await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "real-node.test.js"], options);
   });
 
@@ -140,12 +140,12 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
 
   test("the program of docs/use/verifiers.md", async () => {
     const { session_jwt } = await cluster.client.start({ user_id: "eve" });
-    await writeFile(join(FOLDER, "service.js"), `const jwt = process.env.JWT;\n${await verifierProgram()}`);
+    await writeFile(join(FOLDER, "service.js"), `const jwt = process.env.JWT;\n${await verifierExample()}`);
     assert.equal(await output(run("service.js", { JWT: session_jwt })), "hello eve\n");
   });
 
   test("each program has a test", () => {
-    assert.deepEqual(programs.filter((name) => !tried.has(name)), []);
+    assert.deepEqual(examples.filter((name) => !tested.has(name)), []);
   });
 });
 

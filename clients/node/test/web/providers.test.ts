@@ -6,11 +6,11 @@ import { inspect } from "node:util";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
 import { TestCluster } from "../../src/testing/cluster.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser, type Page } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
+describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, () => {
   const { privateKey, publicKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
   let cluster: Cluster;
   let provider: TestServer;
@@ -18,15 +18,15 @@ describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
   let middleware: ReturnType<typeof curfew>;
   let failure: unknown;
 
-  function signed(claims: object): string {
+  function signJwt(claims: object): string {
     const iat = Math.floor(Date.now() / 1000);
     const parts = [{ alg: "ES256", kid: "one" }, { iss: provider.url, aud: "shop", sub: "ada", iat, exp: iat + 120, ...claims }];
-    const text = parts.map((it) => Buffer.from(JSON.stringify(it)).toString("base64url")).join(".");
+    const text = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
     return `${text}.${sign("sha256", Buffer.from(text), { key: privateKey, dsaEncoding: "ieee-p1363" }).toString("base64url")}`;
   }
 
   async function logOutAtProvider(sid: string): Promise<void> {
-    const logout_token = signed({ sid, jti: randomUUID(), events: { "http://schemas.openid.net/event/backchannel-logout": {} } });
+    const logout_token = signJwt({ sid, jti: randomUUID(), events: { "http://schemas.openid.net/event/backchannel-logout": {} } });
     const response = await fetch(new URL("/v1/providers/mock/logout", cluster.urls[0]), { method: "POST", body: new URLSearchParams({ logout_token }) });
     assert.equal(response.status, 200, await response.text());
   }
@@ -64,22 +64,22 @@ describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
   test("logout at the provider ends the session", async () => {
     const browser = new Browser(shop.url);
     await logIn(browser, undefined);
-    assert.equal((await logIn(browser, signed({ sid: "first" }))).status, 200);
-    const { session } = await cluster.client.start({ user_id: "ada", id_token: signed({ sid: "first" }) });
+    assert.equal((await logIn(browser, signJwt({ sid: "first" }))).status, 200);
+    const { session } = await cluster.client.start({ user_id: "ada", id_token: signJwt({ sid: "first" }) });
     assert.equal((await browser.get("/who")).text, "ada");
     await logOutAtProvider("first");
-    await until("the session is refused", async () => (await browser.get("/who")).status === 401);
+    await waitUntil("the session is refused", async () => (await browser.get("/who")).status === 401);
     assert.equal((await cluster.client.get(session.session_id)).session.status, "revoked");
   });
 
   test("refused login keeps the earlier session", async () => {
     const browser = new Browser(shop.url);
     await logIn(browser, undefined);
-    const late = signed({ sid: "late" });
+    const late = signJwt({ sid: "late" });
     await logOutAtProvider("late");
     const cases = [
       [late, 409, /logged_out_at_provider/],
-      [signed({ aud: "forum" }), 500, /id_token has an iss and aud that match no provider/],
+      [signJwt({ aud: "forum" }), 500, /id_token has an iss and aud that match no provider/],
       ["", 500, /idToken is empty/],
       [null, 500, /idToken is null/],
       [{ late }, 500, /idToken is of type object/],
@@ -97,7 +97,7 @@ describe("a login with an ID token", { skip: noNode, timeout: 60_000 }, () => {
 });
 
 test("stand-in accepts an ID token", () => {
-  const standIn = new TestCluster();
-  assert.ok(standIn.isLoggedIn(standIn.login("ada", { idToken: "any text" })));
-  assert.throws(() => standIn.login("ada", { idToken: "" }), /idToken is empty/);
+  const fake = new TestCluster();
+  assert.ok(fake.isLoggedIn(fake.login("ada", { idToken: "any text" })));
+  assert.throws(() => fake.login("ada", { idToken: "" }), /idToken is empty/);
 });

@@ -5,21 +5,21 @@ import express from "express";
 import fastify from "fastify";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
-import { Cluster, noNode } from "../support/cluster.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen } from "./support/server.js";
 
 const FORWARDED = { "x-forwarded-proto": "https", "x-forwarded-host": "shop.example", "x-forwarded-for": "203.0.113.7", "user-agent": "test" };
 
-describe("proxies", { skip: noNode, timeout: 60_000 }, () => {
+describe("proxies", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
-  const ends: (() => unknown)[] = [];
+  const cleanups: (() => unknown)[] = [];
 
   before(async () => {
     cluster = await Cluster.start();
   });
   after(async () => {
-    await Promise.all(ends.map((end) => end()));
+    await Promise.all(cleanups.map((cleanup) => cleanup()));
     await cluster.stop();
   });
 
@@ -33,7 +33,7 @@ describe("proxies", { skip: noNode, timeout: 60_000 }, () => {
       res.send(req.curfew.sessionId);
     });
     const { url, close } = await listen(app);
-    ends.push(close, () => {
+    cleanups.push(close, () => {
       middleware.sessions.close();
     });
     return new Browser(url);
@@ -46,7 +46,7 @@ describe("proxies", { skip: noNode, timeout: 60_000 }, () => {
       await request.curfew.login("ada");
       return request.curfew.sessionId;
     });
-    ends.push(() => app.close());
+    cleanups.push(() => app.close());
     return new Browser(await app.listen({ host: "127.0.0.1", port: 0 }));
   }
 

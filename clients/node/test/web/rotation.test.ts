@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { Client, CurfewError, Unavailable } from "../../src/index.js";
 import { type LoginOptions, type RequestSession, Sessions } from "../../src/web/index.js";
-import { Cluster, noNode } from "../support/cluster.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { backdated, startExample } from "./support/single-page-app.js";
 
@@ -14,8 +14,8 @@ beforeEach(() => {
   cluster.reset();
 });
 
-function call(init: RequestInit, action: (session: RequestSession) => Promise<void>, through = sessions): Promise<Response> {
-  return through.fetch(new Request("https://shop.example/", { method: "POST", ...init }), async (session) => {
+function call(init: RequestInit, action: (session: RequestSession) => Promise<void>, target = sessions): Promise<Response> {
+  return target.fetch(new Request("https://shop.example/", { method: "POST", ...init }), async (session) => {
     await action(session);
     return new Response(session.refreshToken);
   });
@@ -103,7 +103,7 @@ test("an invalid mode creates no session", async () => {
   assert.deepEqual(cluster.sessions(), []);
 });
 
-test("the manual's example serves browsers and native clients", { skip: noNode }, async (context) => {
+test("the manual's example serves browsers and native clients", { skip: missingBinary }, async (context) => {
   await using real = await Cluster.start();
   const example = await startExample("build/single-page-app", real);
   context.after(example.stop);

@@ -8,14 +8,14 @@ import { curfew, requireLogin } from "../../src/express.js";
 import { Client } from "../../src/index.js";
 import { readJwt } from "../../src/web/identity/jwt.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { type Gate, startGate } from "./support/gate.js";
+import { type NodeProxy, startProxy } from "./support/gate.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () => {
+describe("sessions of a web application", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
-  let gate: Gate;
+  let proxy: NodeProxy;
   let shop: TestServer;
   let sessions: Sessions;
   /** What the route `/do` does next. */
@@ -23,9 +23,9 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
 
   before(async () => {
     cluster = await Cluster.start();
-    gate = await startGate(cluster.urls[0] ?? "");
+    proxy = await startProxy(cluster.urls[0] ?? "");
     const app = express().set("env", "test");
-    const middleware = curfew({ nodes: gate.url, apiKey: cluster.apiKey, leewaySeconds: 0 });
+    const middleware = curfew({ nodes: proxy.url, apiKey: cluster.apiKey, leewaySeconds: 0 });
     ({ sessions } = middleware);
     app.use(middleware);
     app.get("/account", requireLogin(), (req, res) => void res.json(req.curfew.claims));
@@ -39,7 +39,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   after(async () => {
     sessions.close();
     shop.close();
-    gate.close();
+    proxy.close();
     await cluster.stop();
   });
 
@@ -55,7 +55,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     const browser = await login("ada", options);
     action = (session) => session.jwt;
     const jwt = JSON.parse((await browser.get("/do")).text) as string;
-    await until("the JWT is refused", () => isRefused(() => sessions.verifier.verify(jwt)));
+    await waitUntil("the JWT is refused", () => throws(() => sessions.verifier.verify(jwt)));
     return browser;
   }
 
@@ -67,11 +67,11 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     });
     await cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 10 });
     const browser = await loginWithExpiredJwt({}).finally(() => cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 300 }));
-    const before = gate.authenticated();
+    const before = proxy.authenticateCount();
     const pages = await Promise.all(Array.from({ length: 20 }, () => browser.get("/account")));
     assert.deepEqual(new Set(pages.map(({ status }) => status)), new Set([200]));
     assert.equal((await browser.get("/account")).status, 200);
-    assert.equal(gate.authenticated() - before, 1);
+    assert.equal(proxy.authenticateCount() - before, 1);
   });
 
   test("stream outlives its JWT", async () => {
@@ -93,7 +93,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
       return new Promise<void>((resolve) => (finish = resolve));
     };
     const late = browser.get("/do", old);
-    await until("the handler has begun", () => hasBegun);
+    await waitUntil("the handler has begun", () => hasBegun);
     action = (session) => session.login("ada");
     await browser.post("/do");
     finish();
@@ -105,16 +105,16 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     const { session_token } = await cluster.client.start({ user_id: "gone" });
     const { session_jwt } = await cluster.client.start({ user_id: "gone", audience: ["billing"] });
     await cluster.revoke({ session_token });
-    const before = gate.authenticated();
+    const before = proxy.authenticateCount();
     const headers = { cookie: `session=${session_token}`, authorization: `Bearer ${session_jwt}` };
     for (let count = 0; count < 5; count++) assert.equal((await new Browser(shop.url).get("/account", headers)).code, "session_revoked");
-    assert.equal(gate.authenticated() - before, 1);
+    assert.equal(proxy.authenticateCount() - before, 1);
   });
 
   test("login at an older node ends the earlier session", async () => {
     const browser = await login("eve");
     const session_token = browser.cookies.get("session") ?? "";
-    gate.refuseOnce("/v1/sessions");
+    proxy.rejectOnce("/v1/sessions");
     assert.equal((await browser.post("/do")).status, 200);
     await assert.rejects(cluster.client.authenticate({ session_token }), { code: "session_revoked" });
     assert.equal((await browser.get("/account")).status, 200);
@@ -130,19 +130,19 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
 
   test("session that outlives its response follows the cluster", async () => {
     const browser = await login("kim", { claims: { role: "admin" } });
-    const kept: RequestSession[] = [];
-    action = (session) => void kept.push(session);
+    const retained: RequestSession[] = [];
+    action = (session) => void retained.push(session);
     await browser.get("/do");
     await browser.get("/do");
-    const [heard, unheard] = kept as [RequestSession, RequestSession];
-    const { ended } = heard;
-    await cluster.client.change(heard.sessionId ?? "", { claims: { role: "buyer" }, apply: "now" });
-    await until("the change has come", () => heard.claims?.role === "buyer");
-    heard.require();
-    assert.throws(() => { unheard.require(); }, { code: "session_changed" });
+    const [watched, unwatched] = retained as [RequestSession, RequestSession];
+    const { ended } = watched;
+    await cluster.client.change(watched.sessionId ?? "", { claims: { role: "buyer" }, apply: "now" });
+    await waitUntil("the change has come", () => watched.claims?.role === "buyer");
+    watched.require();
+    assert.throws(() => { unwatched.require(); }, { code: "session_changed" });
     await cluster.revoke({ user_id: "kim" });
-    await until("the session has ended", () => ended.aborted);
-    for (const session of kept) assert.throws(() => { session.require(); }, { code: "session_revoked" });
+    await waitUntil("the session has ended", () => ended.aborted);
+    for (const session of retained) assert.throws(() => { session.require(); }, { code: "session_revoked" });
   });
 
   test("refused key of an own client is 500", async () => {
@@ -152,17 +152,17 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   });
 
   test("application with an audience of its own accepts its logins", async () => {
-    const own = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, audience: "billing" });
+    const billing = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, audience: "billing" });
     try {
-      await own.verifier.ready();
+      await billing.verifier.ready();
       const request = { method: "POST", header: () => null, secure: true, host: "billing.example", ip: null };
-      const session = await own.openFacts(request);
+      const session = await billing.openFacts(request);
       await session.login("ada");
-      assert.equal(own.verifier.verify(session.jwt ?? "").userId, "ada");
+      assert.equal(billing.verifier.verify(session.jwt ?? "").userId, "ada");
       const elsewhere = await new Browser(shop.url).get("/account", { authorization: `Bearer ${session.sessionToken ?? ""}` });
       assert.equal(elsewhere.code, "token_missing", "another application does not");
     } finally {
-      own.close();
+      billing.close();
     }
   });
 
@@ -187,7 +187,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   });
 });
 
-function isRefused(verify: () => unknown): boolean {
+function throws(verify: () => unknown): boolean {
   try {
     verify();
     return false;

@@ -5,11 +5,11 @@ import { after, before, describe, mock, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Sessions } from "../../src/web/index.js";
-import { Cluster, noNode, until } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("streams", { skip: noNode, timeout: 30_000 }, () => {
+describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
   let cluster: Cluster;
   let shop: TestServer;
   let sessions: Sessions;
@@ -53,7 +53,7 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const browser = await login();
     const streams = await Promise.all([browser.open("GET", "/events"), browser.open("GET", "/download")]);
     const other = await (await login()).open("GET", "/events");
-    afterLogout = Promise.all(streams.map(closed));
+    afterLogout = Promise.all(streams.map(waitForClose));
     assert.equal((await browser.post("/logout")).text, "bye");
     assert.equal(other.closed, false);
     other.destroy();
@@ -87,7 +87,7 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
 
   test("stream ends when the lifetime of its session is over", async () => {
     const events = await (await login("?ttl=3")).open("GET", "/events");
-    await closed(events);
+    await waitForClose(events);
   });
 
   test("slow clock extends no stream, and makes no login recent", async (t) => {
@@ -96,7 +96,7 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const factors = [{ method: "pwd" }];
     const { session_token } = await cluster.client.start({ user_id: "late", factors });
     const session = await sessions.open(new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }));
-    await closed(await (await login("?ttl=3")).open("GET", "/events"));
+    await waitForClose(await (await login("?ttl=3")).open("GET", "/events"));
     session.require({ maxAgeSeconds: 60 });
     assert.throws(() => { session.require({ maxAgeSeconds: 1 }); }, { code: "reauthentication_required" });
   });
@@ -105,25 +105,25 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const browser = await login();
     const open = new Set<object>();
     const watch = sessions.verifier.watch.bind(sessions.verifier);
-    mock.method(sessions.verifier, "watch", (...all: Parameters<typeof watch>) => {
+    mock.method(sessions.verifier, "watch", (...args: Parameters<typeof watch>) => {
       const key = {};
       open.add(key);
-      const end = watch(...all);
+      const unwatch = watch(...args);
       return () => {
         open.delete(key);
-        end();
+        unwatch();
       };
     });
     const events = await browser.open("GET", "/events");
     await Promise.all(Array.from({ length: 20 }, () => browser.get("/")));
-    await until("the stream is open", () => open.size === 1);
+    await waitUntil("the stream is open", () => open.size === 1);
     events.destroy();
-    await until("the stream is closed", () => open.size === 0);
+    await waitUntil("the stream is closed", () => open.size === 0);
   });
 });
 
 /** Resolves when the connection of a response is over, in whichever way. */
-function closed(response: IncomingMessage): Promise<void> {
+function waitForClose(response: IncomingMessage): Promise<void> {
   response.on("error", () => undefined).resume();
   return new Promise((resolve) => response.on("close", resolve));
 }

@@ -24,21 +24,21 @@ test("what a test does to the cluster counts at once", async () => {
   app.get("/", { preHandler: forFastify.requireLogin({ acr: "aal2" }) }, (request) => request.curfew.claims?.role);
   app.post("/", (request) => request.curfew.login("eve").then(() => "done"));
   const ada = cluster.login("ada", { claims: { role: "admin" }, factors: ["pwd", "otp"] });
-  const ask = async (): Promise<unknown> => {
+  const fetchRole = async (): Promise<unknown> => {
     const { statusCode, body } = await app.inject({ url: "/", headers: ada.headers });
     return statusCode === 200 ? body : statusCode;
   };
-  assert.equal(await ask(), "admin");
+  assert.equal(await fetchRole(), "admin");
   cluster.change(ada, { claims: { role: "guest" } });
-  assert.equal(await ask(), "guest");
+  assert.equal(await fetchRole(), "guest");
   cluster.setAvailable(false);
-  assert.equal(await ask(), 503);
+  assert.equal(await fetchRole(), 503);
   cluster.setAvailable(true);
-  assert.equal(await ask(), "guest");
+  assert.equal(await fetchRole(), "guest");
   assert.match(String((await app.inject({ method: "POST", url: "/" })).headers["set-cookie"]), /^sid=cft_/);
   assert.deepEqual(cluster.sessions().map(({ user_id }) => user_id), ["ada", "eve"]);
   cluster.reset();
-  assert.deepEqual([await ask(), cluster.isLoggedIn("ada")], [401, false]);
+  assert.deepEqual([await fetchRole(), cluster.isLoggedIn("ada")], [401, false]);
   await app.close();
 });
 
@@ -105,10 +105,10 @@ test("session fails its check after its JWT expired", async (t) => {
 test("unknown argument logs nobody out", async () => {
   const ada = cluster.login("ada");
   const session = await new Sessions().open(new Request("http://localhost/", { headers: ada.headers }));
-  const methods = session as unknown as Record<keyof RequestSession, (given: unknown) => Promise<void>>;
+  const methods = session as unknown as Record<keyof RequestSession, (argument: unknown) => Promise<void>>;
   for (const name of ["logout", "logoutEverywhere", "change", "devices", "endDevice"] as const) {
-    for (const given of ["bob", 7, null, { userId: "bob" }, { session_id: ada.sessionId, userId: "bob" }]) {
-      await assert.rejects(methods[name](given), { name: "TypeError", message: new RegExp(`^${name} takes`) });
+    for (const argument of ["bob", 7, null, { userId: "bob" }, { session_id: ada.sessionId, userId: "bob" }]) {
+      await assert.rejects(methods[name](argument), { name: "TypeError", message: new RegExp(`^${name} takes`) });
     }
   }
   assert.equal(cluster.isLoggedIn(ada), true);

@@ -2,16 +2,16 @@
  * Parses messages from a node. Unknown fields are ignored, but a missing or invalid field causes the entire message to
  * be rejected.
  */
-import type { Beat } from "../freshness.js";
-import { isInteger, isIntegerText, strictObject } from "../tokens/json.js";
+import type { Heartbeat } from "../freshness.js";
+import { isInteger, isIntegerLiteral, parseStrictObject } from "../tokens/json.js";
 import { isSessionId } from "../tokens/jwt.js";
 import type { Revocation } from "../memory.js";
 
 /** A message that cannot be used. */
-export class UnreadableMessage extends Error {}
+export class InvalidMessage extends Error {}
 
 /** What a node reports about its own freshness. */
-export interface FreshnessFields extends Beat {
+export interface FreshnessFields extends Heartbeat {
   readonly index: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
@@ -29,111 +29,111 @@ const TIME = /^(\d{4}-\d\d-(\d\d)T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(?:\.(\d{1,3
 
 /** A JSON object whose fields are type-checked as they are read. */
 export class Message {
-  readonly #members: Readonly<Record<string, unknown>>;
+  readonly #fields: Readonly<Record<string, unknown>>;
 
   private constructor(value: unknown) {
-    if (typeof value !== "object" || value === null) throw new UnreadableMessage("a message is not a JSON object");
-    this.#members = value as Record<string, unknown>;
+    if (typeof value !== "object" || value === null) throw new InvalidMessage("a message is not a JSON object");
+    this.#fields = value as Record<string, unknown>;
   }
 
   /** Parses JSON as strictly as a JWT payload. */
   static parse(json: Uint8Array | string): Message {
-    const object = strictObject(json, DEPTH_MAX);
-    if (object === null) throw new UnreadableMessage("a message is not one unambiguous JSON object");
-    return new Message(object.integral);
+    const object = parseStrictObject(json, DEPTH_MAX);
+    if (object === null) throw new InvalidMessage("a message is not one unambiguous JSON object");
+    return new Message(object.integerFields);
   }
 
-  text(name: string): string {
-    return this.optionalText(name) ?? this.#refuse(name, "a string");
+  string(name: string): string {
+    return this.optionalString(name) ?? this.#throwInvalid(name, "a string");
   }
 
-  optionalText(name: string): string | null {
-    const value = this.#members[name] ?? null;
-    return value === null || typeof value === "string" ? value : this.#refuse(name, "a string");
+  optionalString(name: string): string | null {
+    const value = this.#fields[name] ?? null;
+    return value === null || typeof value === "string" ? value : this.#throwInvalid(name, "a string");
   }
 
   integer(name: string): number {
-    return this.#optionalInteger(name) ?? this.#refuse(name, "an integer");
+    return this.#optionalInteger(name) ?? this.#throwInvalid(name, "an integer");
   }
 
   #optionalInteger(name: string): number | null {
-    const value = this.#members[name] ?? null;
-    return value === null || isInteger(value) ? value : this.#refuse(name, "an integer");
+    const value = this.#fields[name] ?? null;
+    return value === null || isInteger(value) ? value : this.#throwInvalid(name, "an integer");
   }
 
   /** A time, in milliseconds since the Unix epoch. */
   time(name: string): number {
-    const [, seconds = "", day, fraction = ""] = TIME.exec(this.text(name)) ?? [];
+    const [, seconds = "", day, fraction = ""] = TIME.exec(this.string(name)) ?? [];
     const date = new Date(`${seconds}Z`);
     // `Date` reads 30 February as a day in March.
-    if (date.getUTCDate() !== Number(day) || date.getTime() < 0) return this.#refuse(name, "a time");
+    if (date.getUTCDate() !== Number(day) || date.getTime() < 0) return this.#throwInvalid(name, "a time");
     return date.getTime() + Number(fraction.padEnd(3, "0"));
   }
 
   position(name: string): Position {
-    return readPosition(this.text(name));
+    return parsePosition(this.string(name));
   }
 
   freshnessFields(): FreshnessFields {
-    const { fresh } = this.#members;
-    if (typeof fresh !== "boolean") return this.#refuse("fresh", "true or false");
+    const { fresh } = this.#fields;
+    if (typeof fresh !== "boolean") return this.#throwInvalid("fresh", "true or false");
     return {
       index: this.integer("index"),
       fresh,
       staleness_ms: this.integer("staleness_ms"),
       max_staleness_ms: this.integer("max_staleness_ms"),
-      boot: this.text("boot"),
+      boot: this.string("boot"),
       t_ms: this.integer("t_ms"),
       nowMs: this.time("now"),
     };
   }
 
   revocations(): Revocation[] {
-    const { revocations } = this.#members;
-    if (!Array.isArray(revocations)) return this.#refuse("revocations", "an array");
+    const { revocations } = this.#fields;
+    if (!Array.isArray(revocations)) return this.#throwInvalid("revocations", "an array");
     return revocations.map((revocation) => new Message(revocation).#revocation());
   }
 
   #revocation(): Revocation {
-    const keepMs = this.time("until") - this.time("at");
-    if (keepMs < 0) return this.#refuse("until", "a time after `at`");
+    const retentionMs = this.time("until") - this.time("at");
+    if (retentionMs < 0) return this.#throwInvalid("until", "a time after `at`");
     // These have their types even if the scope does not need them.
-    for (const name of ["session_id", "user_id", "except_session_id", "kid", "reason"]) this.optionalText(name);
+    for (const name of ["session_id", "user_id", "except_session_id", "kid", "reason"]) this.optionalString(name);
     for (const name of ["index", "rev_below"]) this.#optionalInteger(name);
-    const scope = this.text("scope");
+    const scope = this.string("scope");
     switch (scope) {
       case "session":
-        return { scope, keepMs, sessionId: this.#sessionId("session_id") ?? this.#refuse("session_id", "a session id") };
+        return { scope, retentionMs, sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id") };
       case "user":
-        return { scope, keepMs, userId: this.text("user_id"), revBelow: this.integer("rev_below"), except: this.#sessionId("except_session_id") };
+        return { scope, retentionMs, userId: this.string("user_id"), revBelow: this.integer("rev_below"), except: this.#sessionId("except_session_id") };
       case "all":
-        return { scope, keepMs, revBelow: this.integer("rev_below") };
+        return { scope, retentionMs, revBelow: this.integer("rev_below") };
       case "key":
-        return { scope, keepMs, kid: this.text("kid") };
+        return { scope, retentionMs, kid: this.string("kid") };
       case "change":
-        return { scope, keepMs, sessionId: this.#sessionId("session_id") ?? this.#refuse("session_id", "a session id"), index: this.integer("index") };
+        return { scope, retentionMs, sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id"), index: this.integer("index") };
       default:
-        return this.#refuse("scope", "a scope that this release knows");
+        return this.#throwInvalid("scope", "a scope that this release knows");
     }
   }
 
   #sessionId(name: string): string | null {
-    const id = this.optionalText(name);
-    return id === null || isSessionId(id) ? id : this.#refuse(name, "a session id");
+    const id = this.optionalString(name);
+    return id === null || isSessionId(id) ? id : this.#throwInvalid(name, "a session id");
   }
 
-  #refuse(name: string, expected: string): never {
-    throw new UnreadableMessage(`the field ${name} of a message is not ${expected}`);
+  #throwInvalid(name: string, expected: string): never {
+    throw new InvalidMessage(`the field ${name} of a message is not ${expected}`);
   }
 }
 
 /** Reads a position, such as `7f3ac210.4711`. */
-export function readPosition(text: string): Position {
+export function parsePosition(text: string): Position {
   const [, cluster, index = ""] = POSITION.exec(text) ?? [];
-  if (cluster === undefined || !isIntegerText(index)) throw new UnreadableMessage("a position is not a cluster id, a dot and a log index");
+  if (cluster === undefined || !isIntegerLiteral(index)) throw new InvalidMessage("a position is not a cluster id, a dot and a log index");
   return { cluster, index: Number(index) };
 }
 
-export function writePosition({ cluster, index }: Position): string {
+export function formatPosition({ cluster, index }: Position): string {
   return `${cluster}.${index}`;
 }

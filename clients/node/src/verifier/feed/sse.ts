@@ -16,50 +16,50 @@ export interface ServerEvent {
 }
 
 /** The stream cannot be read, so nothing after this may count. */
-export class UnreadableStream extends Error {}
+export class InvalidStream extends Error {}
 
 export class EventParser {
   /** The pieces of the line that is still incomplete. */
-  #line: Buffer[] = [];
+  #lineChunks: Buffer[] = [];
   /** How many bytes the incomplete event has so far. */
-  #bytes = 0;
+  #eventBytes = 0;
   /** A line feed after a carriage return belongs to the same line end. */
-  #isAfterReturn = false;
+  #isAfterCr = false;
   #isFirstLine = true;
   #name = "";
   #data: string[] = [];
   #id: string | null = null;
 
-  /** Returns the events that these bytes complete, one by one. Throws {@link UnreadableStream}. */
+  /** Returns the events that these bytes complete, one by one. Throws {@link InvalidStream}. */
   *read(bytes: Buffer): Generator<ServerEvent, void, undefined> {
     let start = 0;
-    for (let at = 0; at < bytes.length; at++) {
-      const byte = bytes[at];
-      const isRest = this.#isAfterReturn && byte === LF;
-      this.#isAfterReturn = byte === CR;
-      if (isRest) start = at + 1;
+    for (let index = 0; index < bytes.length; index++) {
+      const byte = bytes[index];
+      const isCrlf = this.#isAfterCr && byte === LF;
+      this.#isAfterCr = byte === CR;
+      if (isCrlf) start = index + 1;
       else if (byte === LF || byte === CR) {
-        this.#keep(bytes.subarray(start, at));
-        start = at + 1;
+        this.#append(bytes.subarray(start, index));
+        start = index + 1;
         const event = this.#endLine();
         if (event !== null) yield event;
       }
     }
-    this.#keep(bytes.subarray(start));
+    this.#append(bytes.subarray(start));
   }
 
-  #keep(piece: Buffer): void {
-    if (piece.length === 0) return;
-    this.#bytes += piece.length;
-    if (this.#bytes > EVENT_MAX_BYTES) throw new UnreadableStream(`an event is longer than ${EVENT_MAX_BYTES} bytes`);
+  #append(chunk: Buffer): void {
+    if (chunk.length === 0) return;
+    this.#eventBytes += chunk.length;
+    if (this.#eventBytes > EVENT_MAX_BYTES) throw new InvalidStream(`an event is longer than ${EVENT_MAX_BYTES} bytes`);
     // A copy, so that a short rest does not keep a whole network buffer.
-    this.#line.push(Buffer.from(piece));
+    this.#lineChunks.push(Buffer.from(chunk));
   }
 
   #endLine(): ServerEvent | null {
-    const bytes = Buffer.concat(this.#line);
-    this.#line = [];
-    if (!isUtf8(bytes)) throw new UnreadableStream("an event is not UTF-8");
+    const bytes = Buffer.concat(this.#lineChunks);
+    this.#lineChunks = [];
+    if (!isUtf8(bytes)) throw new InvalidStream("an event is not UTF-8");
     const line = this.#isFirstLine ? bytes.toString("utf8").replace(/^\uFEFF/, "") : bytes.toString("utf8");
     this.#isFirstLine = false;
     if (line === "") return this.#endEvent();
@@ -75,7 +75,7 @@ export class EventParser {
   /** An event without data is none. */
   #endEvent(): ServerEvent | null {
     const event = this.#data.length === 0 ? null : { name: this.#name, data: this.#data.join("\n"), id: this.#id };
-    [this.#name, this.#data, this.#id, this.#bytes] = ["", [], null, 0];
+    [this.#name, this.#data, this.#id, this.#eventBytes] = ["", [], null, 0];
     return event;
   }
 }

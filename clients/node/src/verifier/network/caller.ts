@@ -7,7 +7,7 @@ const TIMEOUT_MS = 3_000;
 const LIST_MAX_BYTES = 16 * 1024 * 1024;
 
 /** A node has refused the API key. */
-export class KeyRefused extends NodeError {
+export class ApiKeyRejected extends NodeError {
   constructor(readonly status: number) {
     super(status === 403 ? "the API key lacks the scope revocations:read" : "the API key is not valid");
   }
@@ -17,7 +17,7 @@ export class KeyRefused extends NodeError {
 export class BadRequest extends NodeError {}
 
 /** The requests of a verifier to one node. */
-export class Caller {
+export class FeedClient {
   readonly #http: HttpClient;
   readonly #apiKey: string;
   readonly #signal: AbortSignal;
@@ -35,13 +35,13 @@ export class Caller {
   /** Reads a public document. */
   async getPublic(node: URL, path: string, maxBytes: number): Promise<HttpResponse> {
     const headers = { "cache-control": "no-cache" };
-    return good(await this.#http.send({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes));
+    return checkStatus(await this.#http.send({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes));
   }
 
   /** Reads a page of the list of revocations. */
   async list(node: URL, query: Readonly<Record<string, string>>, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
     const path = withQuery("/v1/revocations", query);
-    return good(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body;
+    return checkStatus(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body;
   }
 
   /** Opens the stream of revocations. */
@@ -49,7 +49,7 @@ export class Caller {
     const path = withQuery("/v1/revocations/stream", query);
     const response = await this.#http.open({ node, path, headers: this.#headers(), timeoutMs: TIMEOUT_MS, signal: this.#signal });
     try {
-      good({ status: response.statusCode ?? 0 });
+      checkStatus({ status: response.statusCode ?? 0 });
     } catch (error) {
       response.destroy();
       throw error;
@@ -61,7 +61,7 @@ export class Caller {
   async acknowledge(node: URL, body: object): Promise<Buffer> {
     const headers = { ...this.#headers(), "content-type": "application/json" };
     const request = { node, path: "/v1/revocations/ack", method: "POST", headers, body: JSON.stringify(body) };
-    return good(await this.#http.send({ ...request, timeoutMs: TIMEOUT_MS, signal: this.#signal }, 65_536)).body;
+    return checkStatus(await this.#http.send({ ...request, timeoutMs: TIMEOUT_MS, signal: this.#signal }, 65_536)).body;
   }
 
   #headers(): Record<string, string> {
@@ -78,9 +78,9 @@ function withQuery(path: string, query: Readonly<Record<string, string>>): strin
   return `${path}?${new URLSearchParams(query).toString()}`;
 }
 
-function good<Response extends { readonly status: number }>(response: Response): Response {
+function checkStatus<Response extends { readonly status: number }>(response: Response): Response {
   const { status } = response;
   if (status === 200) return response;
-  if (status === 401 || status === 403) throw new KeyRefused(status);
+  if (status === 401 || status === 403) throw new ApiKeyRejected(status);
   throw status === 400 ? new BadRequest("it responded with status 400") : new NodeError(`it responded with status ${status}`);
 }

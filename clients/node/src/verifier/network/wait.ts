@@ -2,7 +2,7 @@
 import { randomBytes } from "../../builtins.js";
 
 /** A random time between half of a time and all of it, so that many verifiers do not act at the same moment. */
-export function about(ms: number): number {
+export function withJitter(ms: number): number {
   return ms * (0.5 + Math.random() / 2);
 }
 
@@ -12,7 +12,7 @@ export function newNonce(): string {
 }
 
 /** Waits without keeping the process alive. Returns early if `wake` or `signal` says so. */
-export class Pause {
+export class WakeableTimer {
   #end: (() => void) | null = null;
 
   /** Waits. Only one wait at a time. */

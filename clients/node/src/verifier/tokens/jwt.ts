@@ -1,18 +1,18 @@
 /** Parses a JWT and runs the checks that don't depend on time: structure, header, signature, and claim types. */
-import { isInteger, strictObject } from "./json.js";
+import { isInteger, parseStrictObject } from "./json.js";
 import { isKid, type PublicKey } from "./keys.js";
 
 const JWT_MAX_LENGTH = 8192;
 const HEADER_DEPTH_MAX = 4;
 export const CLAIMS_DEPTH_MAX = 16;
 /** The maximum time between `iat` and `exp`. */
-const LIFE_MAX_SECONDS = 3600;
+const MAX_LIFETIME_SECONDS = 3600;
 
-const FORM = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/;
+const JWT_FORMAT = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/;
 const TYP = /^(?:(?:application\/)?at\+jwt|jwt)$/i;
 const SESSION_ID = /^ses_[\w-]{21}[AQgw]$/;
 /** Members that change what a signature means, or where its key comes from. */
-const FORBIDDEN = ["crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"];
+const FORBIDDEN_HEADERS = ["crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"];
 
 /** The claims of an accepted JWT. Any custom claims that your application added are also included. */
 export interface Claims {
@@ -39,7 +39,7 @@ export interface Claims {
 export interface ParsedJwt {
   readonly kid: string;
   readonly alg: string;
-  readonly signed: Uint8Array;
+  readonly signingInput: Uint8Array;
   readonly payload: Uint8Array;
   readonly signature: Uint8Array;
 }
@@ -48,23 +48,23 @@ export interface ParsedJwt {
 export class InvalidJwt extends Error {}
 
 /** Whether a value is a session ID. */
-export function isSessionId(text: unknown): text is string {
-  return typeof text === "string" && SESSION_ID.test(text);
+export function isSessionId(value: unknown): value is string {
+  return typeof value === "string" && SESSION_ID.test(value);
 }
 
 /** Reads the three parts and the header. A caller in JavaScript may pass anything. */
 export function parseJwt(jwt: unknown): ParsedJwt {
-  const parts = typeof jwt === "string" && jwt.length <= JWT_MAX_LENGTH ? FORM.exec(jwt) : null;
-  const [whole = "", ...encoded] = parts ?? [];
+  const parts = typeof jwt === "string" && jwt.length <= JWT_MAX_LENGTH ? JWT_FORMAT.exec(jwt) : null;
+  const [token = "", ...encoded] = parts ?? [];
   const [header, payload, signature] = encoded.map(decode);
   if (!header || !payload || !signature) throw new InvalidJwt("it does not have the form of a JWT");
-  const members = strictObject(header, HEADER_DEPTH_MAX)?.members;
-  if (members === undefined) throw new InvalidJwt("its header cannot be read");
-  const { kid, alg, typ } = members;
+  const fields = parseStrictObject(header, HEADER_DEPTH_MAX)?.fields;
+  if (fields === undefined) throw new InvalidJwt("its header cannot be read");
+  const { kid, alg, typ } = fields;
   if (typeof typ !== "string" || !TYP.test(typ)) throw new InvalidJwt("typ in its header is not at+jwt");
-  if (FORBIDDEN.some((name) => Object.hasOwn(members, name))) throw new InvalidJwt("its header has a field that is not allowed");
+  if (FORBIDDEN_HEADERS.some((name) => Object.hasOwn(fields, name))) throw new InvalidJwt("its header has a field that is not allowed");
   if (!isKid(kid) || typeof alg !== "string") throw new InvalidJwt("its header has no valid kid and alg");
-  return { kid, alg, signed: Buffer.from(whole.slice(0, whole.lastIndexOf(".")), "latin1"), payload, signature };
+  return { kid, alg, signingInput: Buffer.from(token.slice(0, token.lastIndexOf(".")), "latin1"), payload, signature };
 }
 
 /** Returns `null` unless the text is the one canonical base64url of its bytes. */
@@ -76,33 +76,33 @@ function decode(text: string): Buffer | null {
 /** Checks the signature, with the algorithm of the key. */
 export function checkSignature(jwt: ParsedJwt, key: PublicKey): void {
   if (jwt.alg !== key.alg) throw new InvalidJwt("alg in its header does not match its key");
-  if (!key.hasSigned(jwt.signed, jwt.signature)) throw new InvalidJwt("its signature is invalid");
+  if (!key.verifySignature(jwt.signingInput, jwt.signature)) throw new InvalidJwt("its signature is invalid");
 }
 
 /** Reads the claims, and checks all that do not depend on the time. */
 export function readClaims(payload: Uint8Array, issuers: readonly string[], audience: string): Claims {
-  const object = strictObject(payload, CLAIMS_DEPTH_MAX);
+  const object = parseStrictObject(payload, CLAIMS_DEPTH_MAX);
   if (object === null) throw new InvalidJwt("its claims cannot be read");
-  const { members, integral } = object;
-  if (typeof members.iss !== "string" || !issuers.includes(members.iss)) {
+  const { fields, integerFields } = object;
+  if (typeof fields.iss !== "string" || !issuers.includes(fields.iss)) {
     throw new InvalidJwt(`its issuer is not ${issuers.join(" or ")}`);
   }
-  const audiences = Array.isArray(members.aud) ? (members.aud as unknown[]) : [members.aud];
-  if (!audiences.every(isText) || !audiences.includes(audience)) throw new InvalidJwt(`its audience does not include ${audience}`);
-  if (Object.hasOwn(members, "cnf")) throw new InvalidJwt("it is bound to a key, so it is not a bearer token");
-  const text = ["sub", "client_id", "jti"].find((name) => !isText(members[name]));
-  if (text !== undefined) throw new InvalidJwt(`its claim ${text} is not a string`);
-  if (!isSessionId(members.sid)) throw new InvalidJwt("its claim sid is not a session id");
-  const optional = Object.hasOwn(members, "nbf") ? ["nbf"] : [];
-  const integer = ["exp", "iat", "rev", ...optional].find((name) => !isInteger(integral[name]));
-  if (integer !== undefined) throw new InvalidJwt(`its claim ${integer} is not an integer`);
+  const audiences = Array.isArray(fields.aud) ? (fields.aud as unknown[]) : [fields.aud];
+  if (!audiences.every(isNonEmptyString) || !audiences.includes(audience)) throw new InvalidJwt(`its audience does not include ${audience}`);
+  if (Object.hasOwn(fields, "cnf")) throw new InvalidJwt("it is bound to a key, so it is not a bearer token");
+  const invalidString = ["sub", "client_id", "jti"].find((name) => !isNonEmptyString(fields[name]));
+  if (invalidString !== undefined) throw new InvalidJwt(`its claim ${invalidString} is not a string`);
+  if (!isSessionId(fields.sid)) throw new InvalidJwt("its claim sid is not a session id");
+  const optional = Object.hasOwn(fields, "nbf") ? ["nbf"] : [];
+  const invalidInteger = ["exp", "iat", "rev", ...optional].find((name) => !isInteger(integerFields[name]));
+  if (invalidInteger !== undefined) throw new InvalidJwt(`its claim ${invalidInteger} is not an integer`);
   // Anything but an integer counts as no change.
-  if (!isInteger(integral.curfew_change)) Reflect.deleteProperty(members, "curfew_change");
-  const claims = members as unknown as Claims;
-  if (claims.exp <= claims.iat || claims.exp - claims.iat > LIFE_MAX_SECONDS) throw new InvalidJwt("exp must be after iat, by at most an hour");
+  if (!isInteger(integerFields.curfew_change)) Reflect.deleteProperty(fields, "curfew_change");
+  const claims = fields as unknown as Claims;
+  if (claims.exp <= claims.iat || claims.exp - claims.iat > MAX_LIFETIME_SECONDS) throw new InvalidJwt("exp must be after iat, by at most an hour");
   return claims;
 }
 
-function isText(value: unknown): value is string {
+function isNonEmptyString(value: unknown): value is string {
   return typeof value === "string" && value !== "";
 }

@@ -1,14 +1,14 @@
 /** Decides when the keys of the cluster must be fetched. */
 
 /** After an unknown key has caused a fetch, other unknown keys cause none for this long, in microseconds. */
-const PAUSE_US = 30_000_000;
+const UNKNOWN_KEY_COOLDOWN_US = 30_000_000;
 
-export class KeyRequests {
-  #unknownUs = Number.NEGATIVE_INFINITY;
+export class KeyFetchState {
+  #lastUnknownKeyUs = Number.NEGATIVE_INFINITY;
   #state: "none" | "due" | "running" = "due";
 
   /** Whether a fetch is due or running. */
-  get isOpen(): boolean {
+  get isPending(): boolean {
     return this.#state !== "none";
   }
 
@@ -18,26 +18,26 @@ export class KeyRequests {
   }
 
   /** The keys of the cluster have changed. */
-  changed(): void {
+  requestFetch(): void {
     this.#state = "due";
   }
 
   /** A JWT names an unknown key. Returns whether the key may still come. */
-  unknown(bootUs: number): boolean {
-    if (bootUs - this.#unknownUs >= PAUSE_US) {
-      this.#unknownUs = bootUs;
+  onUnknownKey(bootUs: number): boolean {
+    if (bootUs - this.#lastUnknownKeyUs >= UNKNOWN_KEY_COOLDOWN_US) {
+      this.#lastUnknownKeyUs = bootUs;
       this.#state = "due";
     }
-    return this.isOpen;
+    return this.isPending;
   }
 
   /** A fetch begins. */
-  begun(): void {
+  beginFetch(): void {
     this.#state = "running";
   }
 
   /** Keys have come. They do not answer a reason that came after their request had left. */
-  came(): void {
+  completeFetch(): void {
     if (this.#state === "running") this.#state = "none";
   }
 }

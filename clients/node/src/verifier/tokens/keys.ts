@@ -1,7 +1,7 @@
 /** Reads the public keys of the cluster, its JWKS. */
 import type { JsonWebKey, KeyObject } from "node:crypto";
 import { createPublicKey, verify } from "../../builtins.js";
-import { strictObject } from "./json.js";
+import { parseStrictObject } from "./json.js";
 
 /** The largest JWKS that is read, in bytes. */
 export const JWKS_MAX_BYTES = 256 * 1024;
@@ -25,13 +25,13 @@ const ALGORITHMS: Readonly<Record<string, Algorithm>> = {
   EdDSA: { kty: "OKP", crv: "Ed25519", parameters: ["x"] },
   RS256: { kty: "RSA", parameters: ["n", "e"] },
 };
-const TYPES = ["EC", "OKP", "RSA"];
+const KEY_TYPES = ["EC", "OKP", "RSA"];
 
 /** The keys of a cluster, by `kid`. */
 export type Keys = ReadonlyMap<string, PublicKey>;
 
 /** A key set that cannot be used as a whole. The previous one stays. */
-export class UnusableKeys extends Error {}
+export class InvalidKeySet extends Error {}
 
 /** Whether a value is a well-formed `kid`. */
 export function isKid(text: unknown): text is string {
@@ -54,7 +54,7 @@ export class PublicKey {
   }
 
   /** Whether this key has signed the bytes. */
-  hasSigned(bytes: Uint8Array, signature: Uint8Array): boolean {
+  verifySignature(bytes: Uint8Array, signature: Uint8Array): boolean {
     if (this.alg === "ES256") {
       return signature.length === 64 && verify("sha256", bytes, { key: this.#key, dsaEncoding: "ieee-p1363" }, signature);
     }
@@ -62,46 +62,46 @@ export class PublicKey {
   }
 }
 
-/** Reads a JWK Set. Throws {@link UnusableKeys} if one of its keys cannot be meant. */
-export function readKeys(body: Uint8Array): Keys {
-  const jwks = body.length <= JWKS_MAX_BYTES ? strictObject(body, DEPTH_MAX)?.members.keys : undefined;
-  if (!Array.isArray(jwks) || jwks.length > KEYS_MAX) throw new UnusableKeys("the response is not a set of public keys");
+/** Reads a JWK Set. Throws {@link InvalidKeySet} if one of its keys cannot be meant. */
+export function parseJwks(body: Uint8Array): Keys {
+  const jwks = body.length <= JWKS_MAX_BYTES ? parseStrictObject(body, DEPTH_MAX)?.fields.keys : undefined;
+  if (!Array.isArray(jwks) || jwks.length > KEYS_MAX) throw new InvalidKeySet("the response is not a set of public keys");
   const kids = new Set<string>();
   const keys = new Map<string, PublicKey>();
   for (const jwk of jwks as unknown[]) {
     const { kid, kty, alg } = (jwk ?? {}) as Record<string, unknown>;
-    if (!isKid(kid)) throw new UnusableKeys("a key has no valid kid");
-    if (kids.has(kid)) throw new UnusableKeys(`two keys have the kid ${kid}`);
-    if (kty === "oct") throw new UnusableKeys(`the key ${kid} is secret`);
+    if (!isKid(kid)) throw new InvalidKeySet("a key has no valid kid");
+    if (kids.has(kid)) throw new InvalidKeySet(`two keys have the kid ${kid}`);
+    if (kty === "oct") throw new InvalidKeySet(`the key ${kid} is secret`);
     kids.add(kid);
     // A later release may add types and algorithms.
-    const isKnown = (typeof kty !== "string" || TYPES.includes(kty)) && (typeof alg !== "string" || Object.hasOwn(ALGORITHMS, alg));
-    if (isKnown) keys.set(kid, readKey(kid, jwk as JsonWebKey));
+    const isKnown = (typeof kty !== "string" || KEY_TYPES.includes(kty)) && (typeof alg !== "string" || Object.hasOwn(ALGORITHMS, alg));
+    if (isKnown) keys.set(kid, parseJwk(kid, jwk as JsonWebKey));
   }
   return keys;
 }
 
-function readKey(kid: string, jwk: JsonWebKey): PublicKey {
+function parseJwk(kid: string, jwk: JsonWebKey): PublicKey {
   const algorithm = typeof jwk.alg === "string" ? ALGORITHMS[jwk.alg] : undefined;
   const isForSignatures = (jwk.use === undefined || jwk.use === "sig") && (jwk.key_ops === undefined || allowsVerify(jwk.key_ops));
   const key = algorithm !== undefined && isForSignatures ? importKey(jwk, algorithm) : null;
-  if (key === null || typeof jwk.alg !== "string") throw new UnusableKeys(`the key ${kid} cannot be used`);
+  if (key === null || typeof jwk.alg !== "string") throw new InvalidKeySet(`the key ${kid} cannot be used`);
   return new PublicKey(jwk.alg, key);
 }
 
 function allowsVerify(operations: unknown): boolean {
-  return Array.isArray(operations) && operations.every((it) => typeof it === "string") && operations.includes("verify");
+  return Array.isArray(operations) && operations.every((operation) => typeof operation === "string") && operations.includes("verify");
 }
 
 /** Returns `null` unless the parameters are a valid key of this algorithm in its canonical form. */
 function importKey(jwk: JsonWebKey, { kty, crv, parameters }: Algorithm): KeyObject | null {
   if (jwk.kty !== kty || (crv !== undefined && jwk.crv !== crv)) return null;
-  const members: JsonWebKey = Object.fromEntries(["kty", "crv", ...parameters].map((name) => [name, jwk[name]]));
+  const publicJwk: JsonWebKey = Object.fromEntries(["kty", "crv", ...parameters].map((name) => [name, jwk[name]]));
   try {
-    const key = createPublicKey({ key: members, format: "jwk" });
-    const written = key.export({ format: "jwk" });
-    const isCanonical = parameters.every((name) => written[name] === jwk[name]);
-    return isCanonical && (kty !== "RSA" || isUsableRsa(key, written.n ?? "")) ? key : null;
+    const key = createPublicKey({ key: publicJwk, format: "jwk" });
+    const exported = key.export({ format: "jwk" });
+    const isCanonical = parameters.every((name) => exported[name] === jwk[name]);
+    return isCanonical && (kty !== "RSA" || isUsableRsa(key, exported.n ?? "")) ? key : null;
   } catch {
     return null;
   }

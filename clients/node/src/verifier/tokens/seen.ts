@@ -1,10 +1,10 @@
 /** Remembers verified JWTs, so that each costs one signature check. */
 
 /** How many JWTs each of the two generations has room for. */
-const GENERATION_MAX = 10_000;
+const GENERATION_CAPACITY = 10_000;
 
 /** A bounded map that forgets what was not read for longest, a generation at a time. */
-export class Seen<Value> {
+export class GenerationalCache<Value> {
   #young = new Map<string, Value>();
   #old = new Map<string, Value>();
 
@@ -17,7 +17,7 @@ export class Seen<Value> {
   }
 
   set(key: string, value: Value): void {
-    if (this.#young.size >= GENERATION_MAX) {
+    if (this.#young.size >= GENERATION_CAPACITY) {
       this.#old = this.#young;
       this.#young = new Map();
     }

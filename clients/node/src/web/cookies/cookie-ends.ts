@@ -2,50 +2,50 @@ import type { SessionShape } from "../../client/api.js";
 
 const SESSIONS_MAX = 40_000;
 
-interface End {
-  readonly atMs: number;
+interface Expiry {
+  readonly expiresAtMs: number;
   /** The `Max-Age` that the browser has yet to get. */
-  dueSeconds: number | null;
+  pendingMaxAge: number | null;
 }
 
 /** Finds the cookies that would expire before their session, because the session was extended. Keys are those of tokens. */
-export class CookieEnds {
-  readonly #ends = new Map<string, End>();
+export class CookieExpiryTracker {
+  readonly #expiries = new Map<string, Expiry>();
 
   /** Notes a session that a node has shown. */
-  note(key: string, session: SessionShape): void {
-    const atMs = Date.parse(session.expires_at);
-    const known = this.#ends.get(key);
+  observe(key: string, session: SessionShape): void {
+    const expiresAtMs = Date.parse(session.expires_at);
+    const entry = this.#expiries.get(key);
     // A login gives a lifetime of whole seconds. An extension counts from its own millisecond.
-    const isDue = known === undefined ? (atMs - Date.parse(session.started_at)) % 1000 !== 0 : known.dueSeconds !== null || atMs > known.atMs;
-    this.#put(key, { atMs, dueSeconds: isDue ? maxAgeOf(session) : null });
+    const needsUpdate = entry === undefined ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
+    this.#put(key, { expiresAtMs, pendingMaxAge: needsUpdate ? maxAgeOf(session) : null });
   }
 
   /** Notes that the browser gets a cookie with the end of this session. */
-  noteSent(key: string, session: SessionShape): void {
-    this.#put(key, { atMs: Date.parse(session.expires_at), dueSeconds: null });
+  markSent(key: string, session: SessionShape): void {
+    this.#put(key, { expiresAtMs: Date.parse(session.expires_at), pendingMaxAge: null });
   }
 
   /** Returns the new `Max-Age` of a cookie, once. */
-  takeDue(key: string): number | null {
-    const known = this.#ends.get(key);
-    if (known === undefined) return null;
-    const { dueSeconds } = known;
-    known.dueSeconds = null;
-    return dueSeconds;
+  takePendingMaxAge(key: string): number | null {
+    const entry = this.#expiries.get(key);
+    if (entry === undefined) return null;
+    const { pendingMaxAge } = entry;
+    entry.pendingMaxAge = null;
+    return pendingMaxAge;
   }
 
   /** Notes that the browser gets another token. A late response must not bring back this one. */
   forget(key: string): void {
-    this.#ends.delete(key);
+    this.#expiries.delete(key);
   }
 
-  #put(key: string, end: End): void {
-    this.#ends.delete(key);
-    this.#ends.set(key, end);
-    for (const oldest of this.#ends.keys()) {
-      if (this.#ends.size <= SESSIONS_MAX) break;
-      this.#ends.delete(oldest);
+  #put(key: string, expiry: Expiry): void {
+    this.#expiries.delete(key);
+    this.#expiries.set(key, expiry);
+    for (const oldest of this.#expiries.keys()) {
+      if (this.#expiries.size <= SESSIONS_MAX) break;
+      this.#expiries.delete(oldest);
     }
   }
 }

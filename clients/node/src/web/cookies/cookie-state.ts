@@ -14,8 +14,8 @@ export interface WebResponse {
 }
 
 /** After these times, a response is late: the browser may have the cookie of a newer login. */
-const HANDLER_MS_MAX = 100;
-const CHECK_MS_MAX = 1000;
+const MAX_HANDLER_MS = 100;
+const MAX_CHECK_MS = 1000;
 
 /** Decides which cookie a response sets. */
 export class CookieState {
@@ -26,10 +26,10 @@ export class CookieState {
   /** The tokens under an earlier name of the cookie. They log nobody in, and end at a login or a logout. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
-  #new: Cookie | null = null;
+  #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
-  readonly #loginsBefore: number;
+  readonly #initialLoginCount: number;
   /** When it was certain that the session of the cookies has ended. */
   #endedMs: number | null = null;
 
@@ -39,8 +39,8 @@ export class CookieState {
     this.#request = request;
     this.#response = response;
     this.#found = cookie.find(request);
-    this.retired = cookie.findRetired(request).flatMap(({ token }) => (this.#found.some((it) => it.token === token) ? [] : token));
-    this.#loginsBefore = cookie.logins;
+    this.retired = cookie.findRetired(request).flatMap(({ token }) => (this.#found.some((candidate) => candidate.token === token) ? [] : token));
+    this.#initialLoginCount = cookie.loginCount;
   }
 
   /** The cookies of the request that may hold a session token. */
@@ -49,18 +49,18 @@ export class CookieState {
   }
 
   /** Scripts send many requests at once, so theirs leave a dead cookie to the next page. */
-  get isOfPage(): boolean {
+  get isNavigation(): boolean {
     const { header } = this.#request;
     return header("sec-fetch-site") === null || header("sec-fetch-mode") === "navigate";
   }
 
   /** Notes that the session of the cookies has ended. */
-  noteEnd(): void {
+  markSessionEnded(): void {
     this.#endedMs = performance.now();
   }
 
   /** Throws if the response takes no cookie any more. Call it before the session changes. */
-  check(): void {
+  assertWritable(): void {
     if (!this.#response.hasBegun()) return;
     const message = "the response has already started, so the cookie cannot be set; log in or out before you send anything";
     throw new CurfewError(message, { code: "response_begun", status: 500 });
@@ -72,16 +72,16 @@ export class CookieState {
 
   set(token: string, session: SessionShape): void {
     this.warnIfLate();
-    this.#cookie.logins++;
-    this.#change(this.#cookie.make(this.#request, token, session));
+    this.#cookie.loginCount++;
+    this.#change(this.#cookie.create(this.#request, token, session));
   }
 
   /** Gives the cookie with this token a later end, unless the response changes the cookie anyway. */
-  extend(token: string, takeDueSeconds: () => number | null): void {
-    const found = this.#found.find((it) => it.token === token);
-    if (found === undefined || this.#new !== null) return;
-    const seconds = takeDueSeconds();
-    if (seconds !== null) this.#new = this.#cookie.extend(this.#request, found, seconds);
+  extend(token: string, takePendingMaxAge: () => number | null): void {
+    const found = this.#found.find((candidate) => candidate.token === token);
+    if (found === undefined || this.#pendingCookie !== null) return;
+    const seconds = takePendingMaxAge();
+    if (seconds !== null) this.#pendingCookie = this.#cookie.extend(this.#request, found, seconds);
   }
 
   remove(): void {
@@ -90,16 +90,16 @@ export class CookieState {
   }
 
   /** The cookie that the response must set now, or `null`. A cache gives a public response to other browsers too. */
-  atBegin(isPublic: boolean): Cookie | null {
+  finalize(isPublic: boolean): Cookie | null {
     this.#hasBegun = true;
     const [found] = this.#found;
-    if (this.#new !== null || this.#endedMs === null || isPublic || found === undefined) return this.#new;
-    const isPrompt = this.#endedMs - this.#openedMs <= CHECK_MS_MAX && performance.now() - this.#endedMs <= HANDLER_MS_MAX;
-    return isPrompt && this.#cookie.logins === this.#loginsBefore ? this.#cookie.remove(this.#request, found.name) : null;
+    if (this.#pendingCookie !== null || this.#endedMs === null || isPublic || found === undefined) return this.#pendingCookie;
+    const isTimely = this.#endedMs - this.#openedMs <= MAX_CHECK_MS && performance.now() - this.#endedMs <= MAX_HANDLER_MS;
+    return isTimely && this.#cookie.loginCount === this.#initialLoginCount ? this.#cookie.remove(this.#request, found.name) : null;
   }
 
   #change(cookie: Cookie): void {
-    this.#new = cookie;
+    this.#pendingCookie = cookie;
     this.#response.setCookie?.(cookie);
   }
 }

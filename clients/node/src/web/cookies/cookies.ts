@@ -24,7 +24,7 @@ export function cookieValues(header: string | null, name: string): string[] {
 }
 
 /** The value of the header `Set-Cookie`. */
-export function setCookie(cookie: Cookie): string {
+export function serializeCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
   const secure = cookie.secure ? "; Secure" : "";
   const sameSite = cookie.sameSite === "none" ? "None" : "Lax";

@@ -32,8 +32,8 @@ export class CrossSitePolicy {
     this.#origins = new Set(readList("trustedOrigins", trustedOrigins).map(readOrigin));
     this.#sites = [...this.#origins].map((origin) => siteOf(hostnameOf(origin)));
     this.#paths = readList("crossSitePaths", crossSitePaths);
-    const wrong = this.#paths.find((path) => !/^\/[^?#*]*$/.test(path));
-    if (wrong !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(wrong)} is not a path; use the form /callback`);
+    const invalid = this.#paths.find((path) => !/^\/[^?#*]*$/.test(path));
+    if (invalid !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(invalid)} is not a path; use the form /callback`);
   }
 
   trusts(origin: string): boolean {
@@ -51,7 +51,7 @@ export class CrossSitePolicy {
     const site = request.header("sec-fetch-site");
     if (site !== null) return site !== "same-origin" && site !== "none";
     if (origin === null) return false;
-    return !URL.canParse(origin) || !isAt(new URL(origin), request.host);
+    return !URL.canParse(origin) || !matchesHost(new URL(origin), request.host);
   }
 
   isExempt(request: WebRequest): boolean {
@@ -59,34 +59,34 @@ export class CrossSitePolicy {
   }
 
   /** Whether the cookie needs `SameSite=None`. */
-  needsNone(request: WebRequest): boolean {
+  needsSameSiteNone(request: WebRequest): boolean {
     if (this.sameSite !== null) return this.sameSite === "none";
     if (this.#sites.length === 0) return false;
-    const own = ownSite(request);
-    return this.#sites.some((site) => site !== own);
+    const currentSite = applicationSite(request);
+    return this.#sites.some((site) => site !== currentSite);
   }
 
   /** Whether a request that changes nothing has the cookie only because of `SameSite=None`, and no trusted origin has sent it. */
-  isBeyondLax(request: WebRequest): boolean {
+  violatesLax(request: WebRequest): boolean {
     const { header } = request;
     if (this.sameSite === "lax" || (this.sameSite === null && this.#sites.length === 0)) return false;
     const [site, origin, referer] = [header("sec-fetch-site"), header("origin"), header("referer")];
-    const isCrossSite = site === null ? origin !== null && siteOf(hostnameOf(origin)) !== ownSite(request) : site === "cross-site";
-    const isLink = header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
-    if (!isCrossSite || isLink) return false;
+    const isCrossSite = site === null ? origin !== null && siteOf(hostnameOf(origin)) !== applicationSite(request) : site === "cross-site";
+    const isTopLevelNavigation = header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
+    if (!isCrossSite || isTopLevelNavigation) return false;
     // Frames and images send no `Origin`.
     return !this.trusts(origin ?? (referer !== null && URL.canParse(referer) ? new URL(referer).origin : ""));
   }
 }
 
 /** A proxy may end TLS and still name the port 443. So the origin says which port is the default. */
-function isAt(origin: URL, host: string): boolean {
+function matchesHost(origin: URL, host: string): boolean {
   const url = `${origin.protocol}//${host}`;
   return URL.canParse(url) && new URL(url).host === origin.host;
 }
 
 /** Behind a proxy that passes on no `Host`, other headers may name the site. */
-function ownSite({ host, header }: WebRequest): string {
+function applicationSite({ host, header }: WebRequest): string {
   if (!isLoopback(host)) return siteOf(hostnameOf(`http://${host}`));
   const isOwnPage = header("sec-fetch-site")?.startsWith("same-") === true;
   return siteOf(hostnameOf((isOwnPage ? header("origin") : null) ?? `http://${header("x-forwarded-host") ?? host}`));

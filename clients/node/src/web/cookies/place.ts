@@ -5,7 +5,7 @@
 import { hostnameOf, type WebRequest } from "../request.js";
 
 /** `unknown`: nothing tells, but the browser accepts a cookie with `Secure` in both places. */
-export type Place = "development" | "production" | "unknown";
+export type Environment = "development" | "production" | "unknown";
 
 const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i;
 
@@ -17,16 +17,16 @@ export function isPlainLoopback({ secure, host, header }: WebRequest): boolean {
   return !secure && isLoopback(host) && !/\bhttps\b/i.test(header("x-forwarded-proto") ?? "") && !/\bproto="?https\b/i.test(header("forwarded") ?? "");
 }
 
-export function placeOf(request: WebRequest): Place {
+export function detectEnvironment(request: WebRequest): Environment {
   const { header } = request;
   if (!isPlainLoopback(request)) return "production";
   // An own page with `Referrer-Policy: no-referrer` sends only `null`.
   const origin = header("origin") === "null" && header("sec-fetch-site") === "same-origin" ? null : header("origin");
   if (origin !== null && origin !== "null") return isLoopback(hostnameOf(origin)) ? "development" : "production";
   const referer = header("sec-fetch-site") === "same-origin" ? header("referer") : null;
-  const machines = ["x-forwarded-host", "x-forwarded-for", "x-real-ip"].flatMap((name) => header(name)?.split(",") ?? []);
-  if (referer !== null) machines.push(hostnameOf(referer));
-  if (request.httpVersion === "1.0" || machines.some((machine) => !isLoopback(machine.trim()))) return "production";
+  const hosts = ["x-forwarded-host", "x-forwarded-for", "x-real-ip"].flatMap((name) => header(name)?.split(",") ?? []);
+  if (referer !== null) hosts.push(hostnameOf(referer));
+  if (request.httpVersion === "1.0" || hosts.some((host) => !isLoopback(host.trim()))) return "production";
   // `Origin: null` is not `localhost`, but a provider also posts it to a developer's machine. So it gets `Secure`, and no domain.
   return origin !== null || /\b(?:Chrome|HeadlessChrome|Firefox)\//.test(header("user-agent") ?? "") ? "unknown" : "development";
 }

@@ -12,7 +12,7 @@ export const DELIVERY_ATTRIBUTE = "refresh_token_delivery";
 /** Tracks the refresh cookies in a request and the refresh token that its response delivers. */
 export class RefreshTokens {
   /** The new token that the handler must return in the response body. */
-  forBody: string | null = null;
+  bodyToken: string | null = null;
   /** The cookies that the response must set or delete, by name. */
   readonly changes = new Map<string, Cookie>();
   readonly #cookie: SessionCookie;
@@ -38,11 +38,11 @@ export class RefreshTokens {
   deliver(token: string, session: SessionShape): void {
     const mode = session.attributes[DELIVERY_ATTRIBUTE] ?? (this.found.length > 0 ? "cookie" : "body");
     if (mode === "body") {
-      this.forBody = token;
+      this.bodyToken = token;
       return;
     }
     this.clear();
-    this.#change(this.#cookie.make(this.#request, token, session));
+    this.#change(this.#cookie.create(this.#request, token, session));
   }
 
   /** Overwrites the cookie under the same name, because a leftover token would later look like a stolen copy. */
@@ -51,7 +51,7 @@ export class RefreshTokens {
   }
 
   clear(keptTokens: readonly string[] = []): void {
-    this.forBody = null;
+    this.bodyToken = null;
     const found = this.found.filter(({ token }) => !keptTokens.includes(token));
     for (const { name } of [...found, ...this.changes.values()]) this.#change(this.#cookie.remove(this.#request, name));
   }

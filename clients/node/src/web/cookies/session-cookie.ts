@@ -3,7 +3,7 @@ import { SettingsError } from "../../errors.js";
 import { maxAgeOf } from "./cookie-ends.js";
 import { type Cookie, cookieValues } from "./cookies.js";
 import type { CrossSitePolicy } from "./cross-site.js";
-import { isPlainLoopback, type Place, placeOf } from "./place.js";
+import { isPlainLoopback, type Environment, detectEnvironment } from "./place.js";
 import type { WebRequest } from "../request.js";
 
 /** The settings of the cookie with the session token. */
@@ -30,10 +30,10 @@ export const REFRESH_SUFFIX = "-refresh";
 /** Determines the name and attributes of the cookie that contains the session token or the refresh token. */
 export class SessionCookie {
   /** Counts the logins and new tokens of this process. */
-  logins = 0;
+  loginCount = 0;
   readonly #crossSite: CrossSitePolicy;
   readonly #secure: boolean | null;
-  readonly #ownName: string | null;
+  readonly #customName: string | null;
   readonly #domain: string | null;
   readonly #suffix: string;
   readonly #isToken: (text: string) => boolean;
@@ -54,7 +54,7 @@ export class SessionCookie {
     }
     this.#crossSite = crossSite;
     this.#secure = secure ?? null;
-    this.#ownName = cookie ?? null;
+    this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = kind === "refresh" ? REFRESH_SUFFIX : "";
     this.#isToken = kind === "refresh" ? isRefreshToken : isSessionToken;
@@ -63,13 +63,13 @@ export class SessionCookie {
   /** Returns the cookies of the request that look like session tokens. */
   find(request: WebRequest): FoundCookie[] {
     const names = new Set([this.name, ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
-    return findUnder([...names], request, this.#isToken);
+    return findByNames([...names], request, this.#isToken);
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
   findRetired(request: WebRequest): FoundCookie[] {
-    if (this.#ownName !== null || this.#secure === false) return [];
-    return findUnder([(this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix], request, this.#isToken);
+    if (this.#customName !== null || this.#secure === false) return [];
+    return findByNames([(this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix], request, this.#isToken);
   }
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
@@ -78,8 +78,8 @@ export class SessionCookie {
   }
 
   /** The cookie for a session that has just started, or has a new token. */
-  make(request: WebRequest, token: string, session: SessionShape): Cookie {
-    const name = this.#placeOf(request) === "development" ? this.#plainName : this.name;
+  create(request: WebRequest, token: string, session: SessionShape): Cookie {
+    const name = this.#environment(request) === "development" ? this.#plainName : this.name;
     return this.#build(request, name, token, maxAgeOf(session));
   }
 
@@ -94,28 +94,28 @@ export class SessionCookie {
   }
 
   #build(request: WebRequest, name: string, value: string, maxAgeSeconds: number): Cookie {
-    const place = this.#placeOf(request);
-    const secure = this.#secure ?? (place !== "development" || name.startsWith("__"));
-    const sameSite = secure && place !== "development" && this.#crossSite.needsNone(request) ? "none" : "lax";
-    return { name, value, maxAgeSeconds, secure, sameSite, domain: place === "production" ? this.#domain : null };
+    const environment = this.#environment(request);
+    const secure = this.#secure ?? (environment !== "development" || name.startsWith("__"));
+    const sameSite = secure && environment !== "development" && this.#crossSite.needsSameSiteNone(request) ? "none" : "lax";
+    return { name, value, maxAgeSeconds, secure, sameSite, domain: environment === "production" ? this.#domain : null };
   }
 
-  #placeOf(request: WebRequest): Place {
-    return this.#secure === true ? "production" : placeOf(request);
+  #environment(request: WebRequest): Environment {
+    return this.#secure === true ? "production" : detectEnvironment(request);
   }
 
   /** The name that counts in every request. */
   get name(): string {
     if (this.#secure === false) return this.#plainName;
-    return (this.#ownName ?? (this.#domain === null ? "__Host-session" : "__Secure-session")) + this.#suffix;
+    return (this.#customName ?? (this.#domain === null ? "__Host-session" : "__Secure-session")) + this.#suffix;
   }
 
   get #plainName(): string {
-    return (this.#ownName ?? "session") + this.#suffix;
+    return (this.#customName ?? "session") + this.#suffix;
   }
 }
 
-function findUnder(names: readonly string[], request: WebRequest, isToken: (text: string) => boolean): FoundCookie[] {
+function findByNames(names: readonly string[], request: WebRequest, isToken: (text: string) => boolean): FoundCookie[] {
   const header = request.header("cookie");
   const found = names.flatMap((name) => cookieValues(header, name).map((token) => ({ name, token })));
   return found.filter(({ token }) => isToken(token)).slice(0, COOKIES_MAX);

@@ -1,8 +1,8 @@
 import { CurfewError } from "../../errors.js";
-import { report } from "../../problem.js";
+import { reportProblem } from "../../problem.js";
 import { warnAboutMissingReset } from "../cut-warning.js";
 import { type Forwarded, fromFetch, isHandshake } from "../request.js";
-import { BODY_HEADERS, FINISH_MS, isEventStream } from "../response-head.js";
+import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
 import type { Sessions } from "../sessions.js";
 
@@ -18,17 +18,17 @@ export async function handleFetch(
   try {
     session = await sessions.open(request, forwarded);
     const response = await handler(session);
-    if (!isHandshake(fromFetch(request))) return finish(response, session);
+    if (!isHandshake(fromFetch(request))) return finalizeResponse(response, session);
     session.mayStayOpen();
     // The response with which Bun and Deno accept a handshake cannot be copied.
-    return response.status === 101 ? response : finish(response, session);
+    return response.status === 101 ? response : finalizeResponse(response, session);
   } catch (error) {
     session?.close();
     // eslint-disable-next-line @typescript-eslint/only-throw-error -- React Router throws its redirects.
-    if (error instanceof Response && session !== null) throw finish(error, session);
+    if (error instanceof Response && session !== null) throw finalizeResponse(error, session);
     if (!(error instanceof CurfewError)) throw error;
-    const response = refusal(error, new Headers(sessions.corsHeaders(request.headers.get("origin"))));
-    return session === null ? response : finish(response, session);
+    const response = errorResponse(error, new Headers(sessions.corsHeaders(request.headers.get("origin"))));
+    return session === null ? response : finalizeResponse(response, session);
   }
 }
 
@@ -38,7 +38,7 @@ function mayBeHttp10({ headers }: Request, { httpVersion }: Forwarded = {}): boo
 }
 
 /** Makes a copy: the headers of a redirect cannot change, and the application may give one response to several users. */
-function finish(response: Response, session: RequestSession): Response {
+function finalizeResponse(response: Response, session: RequestSession): Response {
   const { status, statusText, body } = response;
   // `Response.error()` cannot be copied.
   if (status === 0) return response;
@@ -52,54 +52,54 @@ function finish(response: Response, session: RequestSession): Response {
   // A framework may never read the body, so the watch begins again with the first part.
   session.close();
   if (body === null) session.mayStayOpen();
-  if (changes.error !== null) return refusal(changes.error, headers);
+  if (changes.error !== null) return errorResponse(changes.error, headers);
   const isWatched = body !== null && session.hasUser;
-  return new Response(isWatched ? untilEnded(body, session, isEventStream(headers.get("content-type"))) : body, { status, statusText, headers });
+  return new Response(isWatched ? streamUntilSessionEnds(body, session, isEventStream(headers.get("content-type"))) : body, { status, statusText, headers });
 }
 
-function refusal(error: CurfewError, headers: Headers): Response {
-  const answer = report(error);
+function errorResponse(error: CurfewError, headers: Headers): Response {
+  const problem = reportProblem(error);
   for (const name of BODY_HEADERS) headers.delete(name);
-  for (const [name, value] of Object.entries(answer.headers)) headers.set(name, value);
-  return new Response(answer.body, { status: answer.status, headers });
+  for (const [name, value] of Object.entries(problem.headers)) headers.set(name, value);
+  return new Response(problem.body, { status: problem.status, headers });
 }
 
 /** Passes on a body until the session ends. An event stream then ends; a download breaks off, so that nobody takes it for complete. */
-function untilEnded(body: ReadableStream<Uint8Array>, session: RequestSession, isEvents: boolean): ReadableStream<Uint8Array> {
+function streamUntilSessionEnds(body: ReadableStream<Uint8Array>, session: RequestSession, isSse: boolean): ReadableStream<Uint8Array> {
   const reader = body.getReader();
-  let state: "unread" | "open" | "over" = "unread";
+  let state: "unread" | "open" | "closed" = "unread";
   let timer: NodeJS.Timeout | undefined;
-  const finish = (): void => {
-    state = "over";
+  const cleanUp = (): void => {
+    state = "closed";
     clearTimeout(timer);
     session.close();
   };
   const watch = (controller: ReadableStreamDefaultController<Uint8Array>): void => {
     state = "open";
     session.stayOpen((reason) => {
-      const cut = (): void => {
-        finish();
-        if (isEvents) controller.close();
+      const terminate = (): void => {
+        cleanUp();
+        if (isSse) controller.close();
         else controller.error(reason);
         reader.cancel(reason).catch(() => undefined);
       };
-      if (state === "open") timer = setTimeout(cut, isEvents ? 0 : FINISH_MS);
+      if (state === "open") timer = setTimeout(terminate, isSse ? 0 : GRACE_PERIOD_MS);
     });
   };
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     if (state === "unread") watch(controller);
     const { done, value } = await reader.read().catch((error: unknown) => {
-      finish();
+      cleanUp();
       throw error;
     });
-    if (state === "over") return;
+    if (state === "closed") return;
     if (done) {
-      finish();
+      cleanUp();
       controller.close();
     } else controller.enqueue(value);
   };
   const cancel = (reason: unknown): Promise<void> => {
-    finish();
+    cleanUp();
     return reader.cancel(reason);
   };
   return new ReadableStream<Uint8Array>({ pull, cancel }, { highWaterMark: 0 });

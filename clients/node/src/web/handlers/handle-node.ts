@@ -1,10 +1,10 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { CurfewError } from "../../errors.js";
-import { type Answer, NODE_STATUS_HEADER, report } from "../../problem.js";
+import { type Answer, NODE_STATUS_HEADER, reportProblem } from "../../problem.js";
 import { warnAboutMissingReset } from "../cut-warning.js";
 import { closeWithSession } from "./handle-upgrade.js";
 import { type Forwarded, fromNode, isHandshake } from "../request.js";
-import { BODY_HEADERS, FINISH_MS, isEventStream } from "../response-head.js";
+import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
 import type { Sessions } from "../sessions.js";
 
@@ -18,12 +18,12 @@ export async function handleNode<Result>(
 ): Promise<Result | undefined> {
   try {
     const session = await sessions.open(request, forwarded, { hasBegun: () => response.headersSent });
-    attach(request, response, session);
+    attachSession(request, response, session);
     return await next(session);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;
     if (response.getHeader("access-control-allow-origin") === undefined) setHeaders(response, sessions.corsHeaders(request.headers.origin));
-    send(response, report(error));
+    send(response, reportProblem(error));
     return undefined;
   }
 }
@@ -31,15 +31,15 @@ export async function handleNode<Result>(
 /** Sends a complete response. */
 export function send(response: ServerResponse, { status, headers, body }: Answer): void {
   for (const name of BODY_HEADERS) response.removeHeader(name);
-  forgetStatusMessage(response);
+  clearStatusMessage(response);
   response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) });
   response.end(body);
 }
 
-type GivenHeaders = OutgoingHttpHeaders | OutgoingHttpHeader[];
+type HeadersArgument = OutgoingHttpHeaders | OutgoingHttpHeader[];
 
 /** Completes the head of a response when it begins, because only then it is certain. Ends a response that outlives its session. */
-export function attach(request: IncomingMessage, response: ServerResponse, session: RequestSession): void {
+export function attachSession(request: IncomingMessage, response: ServerResponse, session: RequestSession): void {
   let isClosed = response.destroyed;
   // For a handshake, Socket.IO passes an imitation of a response, which has no events.
   (response as Partial<ServerResponse>).once?.("close", () => {
@@ -53,14 +53,14 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
   if (request.httpVersion === "1.0" && !socket.destroyed && (socket.remoteAddress === undefined || "encrypted" in socket)) {
     warnAboutMissingReset("a server on a Unix socket or with TLS");
   }
-  const isSocket = session.hasUser && isHandshake(fromNode(request));
-  if (isSocket && !socket.destroyed) closeWithSession(socket, session);
+  const isWebSocket = session.hasUser && isHandshake(fromNode(request));
+  if (isWebSocket && !socket.destroyed) closeWithSession(socket, session);
   const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
-  response.writeHead = (given: number, ...rest: (string | GivenHeaders | undefined)[]): ServerResponse => {
-    if (response.headersSent) return writeHead(given);
-    setHeaders(response, rest.find((it) => typeof it === "object") ?? {});
+  response.writeHead = (requestedStatus: number, ...rest: (string | HeadersArgument | undefined)[]): ServerResponse => {
+    if (response.headersSent) return writeHead(requestedStatus);
+    setHeaders(response, rest.find((argument) => typeof argument === "object") ?? {});
     const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
-    const status = header(NODE_STATUS_HEADER) === String(given) ? 500 : given;
+    const status = header(NODE_STATUS_HEADER) === String(requestedStatus) ? 500 : requestedStatus;
     response.removeHeader(NODE_STATUS_HEADER);
     const { error, headers, cookies } = session.changesAtBegin({ status, header });
     for (const [name, value] of Object.entries(headers)) {
@@ -68,31 +68,31 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
       else response.setHeader(name, value);
     }
     for (const cookie of cookies) addHeader(response, "set-cookie", cookie);
-    const isEvents = isEventStream(header("content-type"));
+    const isSse = isEventStream(header("content-type"));
     // Most responses are complete by then, and need no watch.
     setImmediate(() => {
-      if (session.hasUser && !isSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isEvents);
+      if (session.hasUser && !isWebSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isSse);
     });
-    if (error === null && status === given) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
-    forgetStatusMessage(response);
+    if (error === null && status === requestedStatus) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
+    clearStatusMessage(response);
     return writeHead(error?.status ?? status);
   };
 }
 
-function endWithSession(request: IncomingMessage, response: ServerResponse, session: RequestSession, isEvents: boolean): void {
-  const cut = (reason: unknown): void => {
+function endWithSession(request: IncomingMessage, response: ServerResponse, session: RequestSession, isSse: boolean): void {
+  const terminate = (reason: unknown): void => {
     if (response.writableEnded || response.destroyed) return;
     // The handler may write again before it sees `close`. Without a listener, that error would crash the process.
     response.on("error", () => undefined);
-    if (isEvents) response.end();
-    else breakOff(request, response, reason as Error);
+    if (isSse) response.end();
+    else abortResponse(request, response, reason as Error);
   };
   // First the listeners of the application get the signal. They may end the response in their own way.
-  session.stayOpen((reason) => setTimeout(cut, isEvents ? 0 : FINISH_MS, reason).unref());
+  session.stayOpen((reason) => setTimeout(terminate, isSse ? 0 : GRACE_PERIOD_MS, reason).unref());
 }
 
 /** Ends a body so that no client takes it for complete. */
-function breakOff(request: IncomingMessage, response: ServerResponse, reason: Error): void {
+function abortResponse(request: IncomingMessage, response: ServerResponse, reason: Error): void {
   try {
     // HTTP/1.0, as nginx speaks it, has no chunks: a connection that just closes ends the body properly.
     if (request.httpVersion === "1.0") response.socket?.resetAndDestroy();
@@ -104,7 +104,7 @@ function breakOff(request: IncomingMessage, response: ServerResponse, reason: Er
 }
 
 /** As `writeHead` does it: the given headers replace those of `setHeader`. An array has names and values in turn, or pairs. */
-function setHeaders(response: ServerResponse, headers: GivenHeaders): void {
+function setHeaders(response: ServerResponse, headers: HeadersArgument): void {
   if (!Array.isArray(headers)) {
     for (const [name, value] of Object.entries(headers)) if (value !== undefined) response.setHeader(name, value);
     return;
@@ -117,11 +117,11 @@ function setHeaders(response: ServerResponse, headers: GivenHeaders): void {
 
 /** The response of HTTP/2 lacks `appendHeader` before Node.js 20.12. */
 function addHeader(response: ServerResponse, name: string, value: OutgoingHttpHeader): void {
-  const before = response.getHeader(name);
-  response.setHeader(name, before === undefined ? value : [before, value].flat().map(String));
+  const existing = response.getHeader(name);
+  response.setHeader(name, existing === undefined ? value : [existing, value].flat().map(String));
 }
 
 /** A framework may have set the text of another status. HTTP/2 has none, and warns at each use. */
-function forgetStatusMessage(response: ServerResponse): void {
+function clearStatusMessage(response: ServerResponse): void {
   if (!("stream" in response)) response.statusMessage = "";
 }

@@ -2,8 +2,8 @@ import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
 import { http } from "../../builtins.js";
 import { CurfewError } from "../../errors.js";
-import { type Answer, report } from "../../problem.js";
-import { FINISH_MS } from "../response-head.js";
+import { type Answer, reportProblem } from "../../problem.js";
+import { GRACE_PERIOD_MS } from "../response-head.js";
 import type { Forwarded } from "../request.js";
 import type { RequestSession } from "../session.js";
 import type { Sessions } from "../sessions.js";
@@ -25,7 +25,7 @@ export async function handleUpgrade(sessions: Sessions, request: IncomingMessage
     return session;
   } catch (error) {
     if (!(error instanceof CurfewError)) throw error;
-    socket.end(asText(report(error)), () => socket.destroy());
+    socket.end(serializeResponse(reportProblem(error)), () => socket.destroy());
     return null;
   }
 }
@@ -40,13 +40,13 @@ export function closeWithSession(socket: Duplex, session: RequestSession): void 
       if (socket.writable) socket.write(CLOSE_FRAME);
       // `end` would wait for the client, which could go on to send messages.
       setImmediate(() => socket.destroy());
-    }, FINISH_MS).unref();
+    }, GRACE_PERIOD_MS).unref();
   });
 }
 
 /** A response of HTTP/1.1, for a socket that `node:http` has given away. */
-function asText({ status, headers, body }: Answer): string {
-  const all = { ...headers, "content-length": String(Buffer.byteLength(body)), connection: "close" };
-  const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`);
+function serializeResponse({ status, headers, body }: Answer): string {
+  const allHeaders = { ...headers, "content-length": String(Buffer.byteLength(body)), connection: "close" };
+  const lines = Object.entries(allHeaders).map(([name, value]) => `${name}: ${value}\r\n`);
   return `HTTP/1.1 ${status} ${http.STATUS_CODES[status] ?? ""}\r\n${lines.join("")}\r\n${body}`;
 }

@@ -3,16 +3,16 @@ import type { AuthenticatedSession, Client } from "../../client/client.js";
 import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
-import { CookieEnds } from "../cookies/cookie-ends.js";
-import { JwtMemory, keyOf } from "./jwt-memory.js";
+import { CookieExpiryTracker } from "../cookies/cookie-ends.js";
+import { JwtCache, cacheKey } from "./jwt-memory.js";
 import { peekClaims, readJwt } from "./jwt.js";
-import { NEW_LOGIN, Refusals } from "./refusals.js";
+import { NEW_LOGIN_REASON, RejectionCache } from "./refusals.js";
 
 /** A check needs no leader, so it does not wait for an election. Users would see a page that hangs. */
-const CHECK_MS_MAX = 3000;
+const CHECK_TIMEOUT_MS = 3000;
 
 /** The reason of a revocation only decides whether a dead cookie stays, so a page does not wait long for it. */
-const EXPLAIN_MS_MAX = 500;
+const EXPLAIN_TIMEOUT_MS = 500;
 
 /** A credential of a request. */
 export interface Credential {
@@ -32,7 +32,7 @@ export interface Login {
 }
 
 /** The result of a refresh. `successor` is `null` if the client must keep its current token. */
-export interface Refreshed {
+export interface RefreshResult {
   readonly active: ActiveSession;
   readonly session: SessionShape;
   readonly successor: string | null;
@@ -43,20 +43,20 @@ export interface Refreshed {
  * node. Concurrent requests for the same session share that request.
  */
 export class SessionChecker {
-  readonly cookieEnds = new CookieEnds();
+  readonly cookieExpiries = new CookieExpiryTracker();
   readonly #client: Client;
   readonly #verifier: Verifier;
   readonly #audience: string;
   readonly #timeoutMs: number;
-  readonly #jwts = new JwtMemory();
-  readonly #refusals = new Refusals();
+  readonly #jwts = new JwtCache();
+  readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
 
   constructor(client: Client, verifier: Verifier, settings: { audience: string; timeoutMs: number }) {
     this.#client = client;
     this.#verifier = verifier;
     this.#audience = settings.audience;
-    this.#timeoutMs = Math.min(settings.timeoutMs, CHECK_MS_MAX);
+    this.#timeoutMs = Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS);
   }
 
   /**
@@ -65,22 +65,22 @@ export class SessionChecker {
    */
   async check(credential: Credential): Promise<ActiveSession | null> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value);
-    const key = keyOf(credential.value);
-    const refusal = this.#refusals.get(key);
-    if (refusal !== null) throw new LoginRequired(refusal.message, { code: refusal.code, status: 401 });
+    const key = cacheKey(credential.value);
+    const rejection = this.#rejections.get(key);
+    if (rejection !== null) throw new LoginRequired(rejection.message, { code: rejection.code, status: 401 });
     const jwt = this.#jwts.get(key);
-    const verdict = jwt === undefined ? null : this.#verify(jwt);
-    return verdict === null || verdict instanceof Refused ? this.#renew(key, credential.value) : verdict;
+    const result = jwt === undefined ? null : this.#verify(jwt);
+    return result === null || result instanceof Refused ? this.#renew(key, credential.value) : result;
   }
 
   /** As `check`, but also renews a JWT that is still valid, unless another request has done so since `present`. */
-  async renew(token: string, present: ActiveSession): Promise<ActiveSession | null> {
-    const key = keyOf(token);
-    return this.#jwts.get(key) === present.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
+  async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
+    const key = cacheKey(token);
+    return this.#jwts.get(key) === current.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
   }
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
-  async refresh(token: string): Promise<Refreshed> {
+  async refresh(token: string): Promise<RefreshResult> {
     const { session, session_jwt, refresh_token } = await this.#client.refresh({ refresh_token: token });
     const active = this.#requireCurrent(session_jwt);
     if (active === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
@@ -90,71 +90,71 @@ export class SessionChecker {
   /** Throws if the next request would refuse a new session with this audience. */
   checkAudience(audience: readonly string[]): void {
     if (audience.includes(this.#audience)) return;
-    const own = audience[0] ?? "";
-    throw new SettingsError(`sessions of this API key have the audience ${own}, not ${this.#audience}; set CURFEW_AUDIENCE to ${own}`);
+    const actual = audience[0] ?? "";
+    throw new SettingsError(`sessions of this API key have the audience ${actual}, not ${this.#audience}; set CURFEW_AUDIENCE to ${actual}`);
   }
 
   /** Keeps the JWT of a session that has just started. */
-  remember(token: string, jwt: string): ActiveSession {
-    this.#jwts.set(keyOf(token), jwt);
+  cacheJwt(token: string, jwt: string): ActiveSession {
+    this.#jwts.set(cacheKey(token), jwt);
     return readJwt(jwt);
   }
 
   /** Asks a majority for the session and its new JWT after a change. */
   async reload(token: string): Promise<ActiveSession> {
     const { session_jwt } = await this.#authenticate({ session_token: token, consistency: "strict" });
-    return this.remember(token, session_jwt);
+    return this.cacheJwt(token, session_jwt);
   }
 
   /** Notes that this process has ended a session, or replaced its token. The verifier hears of that later, or never. */
-  noteEnd(tokenOrSessionId: string, how: "logout" | "replaced"): void {
-    const key = keyOf(tokenOrSessionId);
+  recordRevocation(tokenOrSessionId: string, reason: "logout" | "replaced"): void {
+    const key = cacheKey(tokenOrSessionId);
     this.#jwts.delete(key);
-    this.cookieEnds.forget(key);
-    this.#refusals.add(key, { code: "session_revoked", message: "the session was revoked", isReplaced: how === "replaced" });
+    this.cookieExpiries.forget(key);
+    this.#rejections.add(key, { code: "session_revoked", message: "the session was revoked", isReplaced: reason === "replaced" });
   }
 
   /**
    * Whether the browser may forget a token that `check` has refused. It must not if a login has replaced the session: it may
    * have a newer cookie. A token that no node knows may be one that a new factor has replaced.
    */
-  async isOver(token: string): Promise<boolean> {
-    const refusal = this.#refusals.get(keyOf(token));
-    if (refusal?.code !== "session_revoked") return refusal?.code === "session_expired";
-    refusal.isReplaced ??= this.#isReplaced(token);
-    return !(await refusal.isReplaced);
+  async canDeleteCookie(token: string): Promise<boolean> {
+    const rejection = this.#rejections.get(cacheKey(token));
+    if (rejection?.code !== "session_revoked") return rejection?.code === "session_expired";
+    rejection.isReplaced ??= this.#isReplaced(token);
+    return !(await rejection.isReplaced);
   }
 
   async #isReplaced(token: string): Promise<boolean> {
-    const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token: token }, timeoutMs: EXPLAIN_MS_MAX } as const;
+    const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token: token }, timeoutMs: EXPLAIN_TIMEOUT_MS } as const;
     // In doubt, the cookie stays.
-    const explained = await this.#client.request<{ revoked?: { reason: string | null } | null }>(call).catch(() => null);
-    return explained?.revoked == null || explained.revoked.reason === NEW_LOGIN;
+    const explanation = await this.#client.request<{ revoked?: { reason: string | null } | null }>(call).catch(() => null);
+    return explanation?.revoked == null || explanation.revoked.reason === NEW_LOGIN_REASON;
   }
 
   async #checkJwt(jwt: string): Promise<ActiveSession | null> {
-    if (!this.#isOwn(jwt)) return null;
-    const verdict = this.#verify(jwt);
-    if (verdict instanceof Refused && verdict.code !== "verifier_stale") throw fromRefused(verdict);
-    if (this.#refusals.size > 0 && this.#refusals.get(keyOf(readJwt(jwt).sessionId)) !== null) {
+    if (!this.#isForThisApplication(jwt)) return null;
+    const result = this.#verify(jwt);
+    if (result instanceof Refused && result.code !== "verifier_stale") throw fromRefused(result);
+    if (this.#rejections.size > 0 && this.#rejections.get(cacheKey(readJwt(jwt).sessionId)) !== null) {
       throw fromRefused(new Refused("session_revoked", "the session was revoked"));
     }
-    if (!(verdict instanceof Refused)) return verdict;
-    return this.#share(keyOf(jwt), () => this.#askAboutJwt(jwt)).catch((error: unknown) => {
+    if (!(result instanceof Refused)) return result;
+    return this.#coalesce(cacheKey(jwt), () => this.#verifyRemotely(jwt)).catch((error: unknown) => {
       // The verifier may have learned the issuer meanwhile.
-      if (this.#isOwn(jwt)) throw error;
+      if (this.#isForThisApplication(jwt)) throw error;
       return null;
     });
   }
 
   /** Whether a JWT says that it is from this cluster, and for this application. */
-  #isOwn(jwt: string): boolean {
+  #isForThisApplication(jwt: string): boolean {
     const claims = peekClaims(jwt);
     return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
   }
 
   /** "Ask a node" of verifier/docs/feed-protocol.md. The node also exchanges JWTs that have expired, or are from before a change. */
-  async #askAboutJwt(jwt: string): Promise<ActiveSession> {
+  async #verifyRemotely(jwt: string): Promise<ActiveSession> {
     const { core } = this.#verifier;
     try {
       const { sid, sub, curfew_change = 0 } = core.checkWithoutLease(jwt);
@@ -173,25 +173,25 @@ export class SessionChecker {
   }
 
   #renew(key: string, token: string): Promise<ActiveSession | null> {
-    return this.#share(key, async () => {
-      const before = this.#jwts.get(key);
+    return this.#coalesce(key, async () => {
+      const previousJwt = this.#jwts.get(key);
       const session = await this.#exchange(token).catch((error: unknown) => {
-        if (error instanceof LoginRequired && this.#refusals.get(key) === null) {
+        if (error instanceof LoginRequired && this.#rejections.get(key) === null) {
           this.#jwts.delete(key);
-          this.#refusals.add(key, { code: error.code, message: error.message });
+          this.#rejections.add(key, { code: error.code, message: error.message });
         }
         throw error;
       });
       // A change or a logout in the meantime knows better.
-      if (session !== null && this.#jwts.get(key) === before) this.#jwts.set(key, session.jwt);
+      if (session !== null && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
       return session;
     });
   }
 
   async #exchange(token: string): Promise<ActiveSession | null> {
     const first = await this.#authenticate({ session_token: token });
-    const verdict = this.#checkIssued(first.session_jwt);
-    if (!(verdict instanceof Refused)) return verdict;
+    const result = this.#checkIssued(first.session_jwt);
+    if (!(result instanceof Refused)) return result;
     // The verifier already knows of a revocation or a change that has not reached this node.
     const strict = await this.#authenticate({ session_token: token, consistency: "strict" });
     return this.#requireCurrent(strict.session_jwt);
@@ -199,9 +199,9 @@ export class SessionChecker {
 
   /** Throws if the verifier knows that a newly issued JWT is already revoked or outdated. */
   #requireCurrent(jwt: string): ActiveSession | null {
-    const verdict = this.#checkIssued(jwt);
-    if (!(verdict instanceof Refused)) return verdict;
-    if (verdict.code === "session_revoked") throw fromRefused(verdict);
+    const result = this.#checkIssued(jwt);
+    if (!(result instanceof Refused)) return result;
+    if (result.code === "session_revoked") throw fromRefused(result);
     throw new Unavailable("the session is changing; try again", { code: "session_changed", status: 503, retryAfter: 1 });
   }
 
@@ -211,9 +211,9 @@ export class SessionChecker {
    */
   #checkIssued(jwt: string | undefined): ActiveSession | Refused | null {
     if (jwt === undefined) return null;
-    const verdict = this.#verify(jwt);
-    if (!(verdict instanceof Refused)) return verdict;
-    return verdict.code === "session_revoked" || verdict.code === "session_changed" ? verdict : this.#readOwn(jwt);
+    const result = this.#verify(jwt);
+    if (!(result instanceof Refused)) return result;
+    return result.code === "session_revoked" || result.code === "session_changed" ? result : this.#decodeIfAudienceMatches(jwt);
   }
 
   #verify(jwt: string): ActiveSession | Refused {
@@ -226,22 +226,22 @@ export class SessionChecker {
   }
 
   /** Reads a JWT that a node vouches for. `null`: it is for another audience. */
-  #readOwn(jwt: string): ActiveSession | null {
+  #decodeIfAudienceMatches(jwt: string): ActiveSession | null {
     const session = readJwt(jwt);
     return [session.claims.aud].flat().includes(this.#audience) ? session : null;
   }
 
   async #authenticate(request: AuthenticateRequest): Promise<AuthenticatedSession> {
-    const answer = await this.#client.authenticate(request, { timeoutMs: this.#timeoutMs });
-    if (request.session_token != null) this.cookieEnds.note(keyOf(request.session_token), answer.session);
-    return answer;
+    const response = await this.#client.authenticate(request, { timeoutMs: this.#timeoutMs });
+    if (request.session_token != null) this.cookieExpiries.observe(cacheKey(request.session_token), response.session);
+    return response;
   }
 
-  #share(key: string, ask: () => Promise<ActiveSession | null>): Promise<ActiveSession | null> {
+  #coalesce(key: string, load: () => Promise<ActiveSession | null>): Promise<ActiveSession | null> {
     const pending = this.#pending.get(key);
     if (pending !== undefined) return pending;
-    const asked = ask().finally(() => this.#pending.delete(key));
-    this.#pending.set(key, asked);
-    return asked;
+    const promise = load().finally(() => this.#pending.delete(key));
+    this.#pending.set(key, promise);
+    return promise;
   }
 }

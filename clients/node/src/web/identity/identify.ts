@@ -11,11 +11,11 @@ import { isSessionToken } from "../cookies/session-cookie.js";
 const JWT_LENGTH_MAX = 16_384;
 
 /** A credential of this application that a request shows. */
-export interface Shown {
+export interface PresentedCredential {
   readonly credential: Credential;
   readonly isCookie: boolean;
   /** `unknown`: its session may be active. The credential was not checked, or is a JWT that is only outdated. */
-  readonly state: "active" | "unknown" | "refused";
+  readonly state: "active" | "unknown" | "rejected";
   /** Only that of an active session. */
   readonly sessionId: string | null;
 }
@@ -23,67 +23,67 @@ export interface Shown {
 export interface Identity {
   readonly login: Login | null;
   /** Why nobody is logged in, if the request has brought a credential. */
-  readonly refusal: LoginRequired | null;
+  readonly rejection: LoginRequired | null;
   /** The cookies first. */
-  readonly shown: readonly Shown[];
+  readonly presented: readonly PresentedCredential[];
 }
 
 /** What a check has found. */
-interface Checked extends Identity {
-  readonly shown: readonly [] | readonly [Shown];
+interface CheckResult extends Identity {
+  readonly presented: readonly [] | readonly [PresentedCredential];
 }
 
-const NOBODY: Checked = { login: null, refusal: null, shown: [] };
+const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 
 /** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can tell. */
 export async function identify({ checker, crossSite }: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
   const isForged = crossSite.isForged(request);
   const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), checkCookies(checker, cookies)]);
-  const shown = [...cookie.shown, ...bearer.shown];
-  if (bearer.shown[0] !== undefined && !isCopyOf(bearer.shown[0], cookie.login)) return { ...bearer, shown };
+  const presented = [...cookie.presented, ...bearer.presented];
+  if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login)) return { ...bearer, presented };
   // The login of a provider still replaces the earlier session.
-  if (isForged && crossSite.isExempt(request)) return { ...NOBODY, shown };
-  if (!isForged && cookies.found.length > 0 && crossSite.isBeyondLax(request)) return NOBODY;
+  if (isForged && crossSite.isExempt(request)) return { ...ANONYMOUS, presented };
+  if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
-  if (cookie.refusal !== null && cookies.isOfPage) {
-    const areOver = await Promise.all(cookies.found.map(({ token }) => checker.isOver(token)));
-    if (areOver.every(Boolean)) cookies.noteEnd();
+  if (cookie.rejection !== null && cookies.isNavigation) {
+    const deletable = await Promise.all(cookies.found.map(({ token }) => checker.canDeleteCookie(token)));
+    if (deletable.every(Boolean)) cookies.markSessionEnded();
   }
-  return { ...cookie, shown };
+  return { ...cookie, presented };
 }
 
 /** The first cookie with an active session counts. */
 async function checkCookies(checker: SessionChecker, { found }: CookieState): Promise<Identity> {
-  const shown: Shown[] = [];
-  let last = NOBODY;
+  const presented: PresentedCredential[] = [];
+  let last = ANONYMOUS;
   for (const { token } of found) {
     const credential = { kind: "token", value: token } as const;
     if (last.login !== null) {
-      if (token !== last.login.credential.value) shown.push({ credential, isCookie: true, state: "unknown", sessionId: null });
+      if (token !== last.login.credential.value) presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
       continue;
     }
     const checked = await check(checker, credential, true);
-    shown.push(...checked.shown);
-    if (checked !== NOBODY) last = checked;
+    presented.push(...checked.presented);
+    if (checked !== ANONYMOUS) last = checked;
   }
-  return { ...last, shown };
+  return { ...last, presented };
 }
 
-async function check(checker: SessionChecker, credential: Credential | null, isCookie: boolean): Promise<Checked> {
-  if (credential === null) return NOBODY;
+async function check(checker: SessionChecker, credential: Credential | null, isCookie: boolean): Promise<CheckResult> {
+  if (credential === null) return ANONYMOUS;
   try {
     const session = await checker.check(credential);
-    if (session === null) return NOBODY;
-    return { login: { credential, session }, refusal: null, shown: [{ credential, isCookie, state: "active", sessionId: session.sessionId }] };
+    if (session === null) return ANONYMOUS;
+    return { login: { credential, session }, rejection: null, presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }] };
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;
-    const state = error.code === "token_expired" || error.code === "session_changed" ? "unknown" : "refused";
-    return { login: null, refusal: error, shown: [{ credential, isCookie, state, sessionId: null }] };
+    const state = error.code === "token_expired" || error.code === "session_changed" ? "unknown" : "rejected";
+    return { login: null, rejection: error, presented: [{ credential, isCookie, state, sessionId: null }] };
   }
 }
 
 /** Whether the header has a credential of the cookie's session, as a gateway adds it. Its JWT may be an older one. */
-function isCopyOf({ credential, state, sessionId }: Shown, cookie: Login | null): boolean {
+function isSameSession({ credential, state, sessionId }: PresentedCredential, cookie: Login | null): boolean {
   return cookie !== null && (state === "unknown" ? peekClaims(credential.value)?.sid : sessionId) === cookie.session.sessionId;
 }
 

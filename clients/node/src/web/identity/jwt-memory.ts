@@ -1,17 +1,17 @@
 import { createHash } from "../../builtins.js";
 
 /** The size of all kept JWTs together: enough for about 40,000 sessions. */
-const MEMORY_BYTES_MAX = 32 * 1024 * 1024;
+const MAX_CACHE_BYTES = 32 * 1024 * 1024;
 /** What an entry needs besides its JWT: its key and its place in the map. */
-const ENTRY_BYTES = 200;
+const ENTRY_OVERHEAD_BYTES = 200;
 
 /** Caches each session's current JWT, evicting the least recently used sessions first. */
-export class JwtMemory {
+export class JwtCache {
   readonly #jwts = new Map<string, string>();
   readonly #bytesMax: number;
   #bytes = 0;
 
-  constructor(bytesMax = MEMORY_BYTES_MAX) {
+  constructor(bytesMax = MAX_CACHE_BYTES) {
     this.#bytesMax = bytesMax;
   }
 
@@ -31,7 +31,7 @@ export class JwtMemory {
   set(key: string, jwt: string): void {
     this.delete(key);
     this.#jwts.set(key, jwt);
-    this.#bytes += jwt.length + ENTRY_BYTES;
+    this.#bytes += jwt.length + ENTRY_OVERHEAD_BYTES;
     for (const oldest of this.#jwts.keys()) {
       if (this.#bytes <= this.#bytesMax) break;
       this.delete(oldest);
@@ -40,11 +40,11 @@ export class JwtMemory {
 
   delete(key: string): void {
     const jwt = this.#jwts.get(key);
-    if (jwt !== undefined && this.#jwts.delete(key)) this.#bytes -= jwt.length + ENTRY_BYTES;
+    if (jwt !== undefined && this.#jwts.delete(key)) this.#bytes -= jwt.length + ENTRY_OVERHEAD_BYTES;
   }
 }
 
 /** The key of a credential in a memory. The memory of the process then holds no credential that ends late. */
-export function keyOf(credential: string): string {
+export function cacheKey(credential: string): string {
   return createHash("sha256").update(credential).digest("base64url");
 }

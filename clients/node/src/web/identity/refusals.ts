@@ -1,12 +1,12 @@
 /** The reason with which a login ends the earlier session of its browser. */
-export const NEW_LOGIN = "new login in the same browser";
+export const NEW_LOGIN_REASON = "new login in the same browser";
 
-const REFUSALS_MAX = 10_000;
+const MAX_ENTRIES = 10_000;
 /** An ended session stays ended. Any other refusal may be that of a node that lags. */
-const KEEP_MS = { ended: 60_000, other: 1000 };
+const TTL_MS = { ended: 60_000, other: 1000 };
 
 /** Why a session token was refused. */
-export interface Refusal {
+export interface Rejection {
   readonly code: string;
   readonly message: string;
   /** Whether a login has replaced the session. Absent until a page needs to know. */
@@ -14,26 +14,26 @@ export interface Refusal {
 }
 
 /** Keeps refusals for a while, so that a dead cookie does not cost a request to a node each time. */
-export class Refusals {
-  readonly #refusals = new Map<string, { readonly refusal: Refusal; readonly untilMs: number }>();
+export class RejectionCache {
+  readonly #entries = new Map<string, { readonly rejection: Rejection; readonly untilMs: number }>();
 
   get size(): number {
-    return this.#refusals.size;
+    return this.#entries.size;
   }
 
-  get(key: string): Refusal | null {
-    const kept = this.#refusals.get(key);
-    return kept !== undefined && performance.now() < kept.untilMs ? kept.refusal : null;
+  get(key: string): Rejection | null {
+    const entry = this.#entries.get(key);
+    return entry !== undefined && performance.now() < entry.untilMs ? entry.rejection : null;
   }
 
-  add(key: string, refusal: Refusal): void {
+  add(key: string, rejection: Rejection): void {
     const nowMs = performance.now();
-    const hasEnded = refusal.code === "session_revoked" || refusal.code === "session_expired";
-    this.#refusals.delete(key);
-    for (const [oldest, { untilMs }] of this.#refusals) {
-      if (untilMs > nowMs && this.#refusals.size < REFUSALS_MAX) break;
-      this.#refusals.delete(oldest);
+    const hasEnded = rejection.code === "session_revoked" || rejection.code === "session_expired";
+    this.#entries.delete(key);
+    for (const [oldest, { untilMs }] of this.#entries) {
+      if (untilMs > nowMs && this.#entries.size < MAX_ENTRIES) break;
+      this.#entries.delete(oldest);
     }
-    this.#refusals.set(key, { refusal, untilMs: nowMs + (hasEnded ? KEEP_MS.ended : KEEP_MS.other) });
+    this.#entries.set(key, { rejection, untilMs: nowMs + (hasEnded ? TTL_MS.ended : TTL_MS.other) });
   }
 }

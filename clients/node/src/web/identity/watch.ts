@@ -3,17 +3,17 @@ import type { Verifier } from "../../verifier/verifier.js";
 import type { ActiveSession, Login, SessionChecker } from "./checker.js";
 
 /** How often a watch looks into the memory of the verifier, and how often it may ask a node. */
-const LOOK_MS = 500;
-const ASK_MS = 1000;
+const POLL_INTERVAL_MS = 500;
+const REMOTE_CHECK_INTERVAL_MS = 1000;
 /** While the verifier is stale, all watches want to ask. More at once would overload a cluster that is already in trouble. */
-const ASKING_MAX = 32;
-let asking = 0;
+const MAX_CONCURRENT_CHECKS = 32;
+let checksInFlight = 0;
 
 /** What a watch tells. */
 export interface WatchEvents {
   /** The session has a new JWT, perhaps with other claims. */
-  readonly renewed: (session: ActiveSession) => void;
-  readonly ended: (reason: CurfewError) => void;
+  readonly onRenew: (session: ActiveSession) => void;
+  readonly onEnd: (reason: CurfewError) => void;
 }
 
 /**
@@ -38,8 +38,8 @@ export class SessionWatch {
     this.#credential = credential;
     this.#session = session;
     this.#events = events;
-    this.#follow(session);
-    this.#wait(LOOK_MS * Math.random());
+    this.#track(session);
+    this.#schedulePoll(POLL_INTERVAL_MS * Math.random());
   }
 
   /** Ends the watch without an event. */
@@ -49,13 +49,13 @@ export class SessionWatch {
     clearTimeout(this.#timer);
   }
 
-  #follow(session: ActiveSession): void {
+  #track(session: ActiveSession): void {
     this.#unwatch();
     this.#session = session;
     // A random moment: after a restart, thousands of clients connect at once, and would renew at once.
-    const share = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
+    const lifetimeFraction = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
     const nowMs = this.#verifier.core.nowMs();
-    this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * share;
+    this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * lifetimeFraction;
     this.#unwatch = this.#verifier.watch(session, (code) => {
       if (code === "session_revoked") this.#end(new LoginRequired("the session was revoked", { code, status: 401 }));
       // `verifier_stale`: there are too many watches. Then the next look finds a revocation.
@@ -63,41 +63,41 @@ export class SessionWatch {
     });
   }
 
-  #wait(delayMs: number): void {
-    if (!this.#isClosed) this.#timer = setTimeout(() => void this.#look(), delayMs).unref();
+  #schedulePoll(delayMs: number): void {
+    if (!this.#isClosed) this.#timer = setTimeout(() => void this.#poll(), delayMs).unref();
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { core } = this.#verifier;
-    const isDue = core.nowMs() >= this.#renewAtMs;
-    const needsCheck = isDue || core.memory.ending(this.#session.claims) !== null || (!core.isReady && asking < ASKING_MAX);
-    if (needsCheck) await this.#check(isDue);
-    this.#wait(needsCheck ? ASK_MS : LOOK_MS);
+    const isRenewalDue = core.nowMs() >= this.#renewAtMs;
+    const needsCheck = isRenewalDue || core.revocations.revocationReason(this.#session.claims) !== null || (!core.isReady && checksInFlight < MAX_CONCURRENT_CHECKS);
+    if (needsCheck) await this.#check(isRenewalDue);
+    this.#schedulePoll(needsCheck ? REMOTE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS);
   }
 
-  async #check(isDue: boolean): Promise<void> {
+  async #check(isRenewalDue: boolean): Promise<void> {
     const { kind, value } = this.#credential;
-    asking++;
+    checksInFlight++;
     try {
-      if (isDue && kind === "jwt") throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
-      const session = await (isDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential));
+      if (isRenewalDue && kind === "jwt") throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
+      const session = await (isRenewalDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential));
       if (session === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
       if (this.#isClosed) return;
-      this.#follow(session);
-      this.#events.renewed(session);
+      this.#track(session);
+      this.#events.onRenew(session);
     } catch (error) {
       // After a change, the old claims must not go on just because no node tells the new ones.
       const { core } = this.#verifier;
-      const isOver = this.#session.expiresAt.getTime() < core.nowMs() || core.memory.ending(this.#session.claims) !== null;
-      if (isOver || error instanceof LoginRequired) this.#end(error as CurfewError);
+      const isJwtInvalid = this.#session.expiresAt.getTime() < core.nowMs() || core.revocations.revocationReason(this.#session.claims) !== null;
+      if (isJwtInvalid || error instanceof LoginRequired) this.#end(error as CurfewError);
     } finally {
-      asking--;
+      checksInFlight--;
     }
   }
 
   #end(reason: CurfewError): void {
     if (this.#isClosed) return;
     this.close();
-    this.#events.ended(reason);
+    this.#events.onEnd(reason);
   }
 }

@@ -29,10 +29,10 @@ export class Browser {
   /** Resolves as soon as the response begins. */
   open(method: string, path: string, headers: Record<string, string> = {}, body = ""): Promise<IncomingMessage> {
     const cookie = [...this.cookies].map(([name, value]) => `${name}=${value}`).join("; ");
-    const all = { ...(cookie === "" ? {} : { cookie }), ...headers };
+    const allHeaders = { ...(cookie === "" ? {} : { cookie }), ...headers };
     return new Promise((resolve, reject) => {
-      const request = send(new URL(path, this.origin), { method, headers: all, agent: false }, (response) => {
-        this.#keep(response.headers["set-cookie"] ?? []);
+      const request = send(new URL(path, this.origin), { method, headers: allHeaders, agent: false }, (response) => {
+        this.#storeCookies(response.headers["set-cookie"] ?? []);
         resolve(response);
       });
       request.on("error", reject).end(body);
@@ -47,7 +47,7 @@ export class Browser {
     return { status: response.statusCode ?? 0, headers: response.headers, text, code };
   }
 
-  #keep(lines: readonly string[]): void {
+  #storeCookies(lines: readonly string[]): void {
     for (const line of lines) {
       const [, name = "", value = ""] = /^([^=]+)=([^;]*)/.exec(line) ?? [];
       if (line.includes("Max-Age=0")) this.cookies.delete(name);

@@ -3,7 +3,7 @@ import { cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 /** Whether a program of the page belongs to the application for Next.js. */
-export function isOfNext(name: string): boolean {
+export function isNextExample(name: string): boolean {
   return name.startsWith("app/") || name === "proxy.js";
 }
 
@@ -11,15 +11,15 @@ export function isOfNext(name: string): boolean {
  * Writes the examples from docs/use/node.md and README.md to an empty directory, along with the built package. Returns
  * their names.
  */
-export async function writePrograms(folder: string, isWanted: (name: string) => boolean): Promise<string[]> {
+export async function writeExamples(folder: string, include: (name: string) => boolean): Promise<string[]> {
   await createProject(folder);
   const pages = await Promise.all(["../../docs/use/node.md", "README.md"].map((page) => readFile(page, "utf8")));
-  const programs = pages.flatMap(readPrograms).filter(([name]) => isWanted(name));
-  for (const [name, text] of programs) {
+  const examples = pages.flatMap(extractExamples).filter(([name]) => include(name));
+  for (const [name, text] of examples) {
     await mkdir(dirname(join(folder, name)), { recursive: true });
     await writeFile(join(folder, name), text);
   }
-  return programs.map(([name]) => name);
+  return examples.map(([name]) => name);
 }
 
 /** Replaces a directory with an empty project in which the built package is installed. */
@@ -32,22 +32,22 @@ export async function createProject(folder: string): Promise<void> {
 }
 
 /** The example from docs/use/verifiers.md, which expects a `jwt` variable. */
-export async function verifierProgram(): Promise<string> {
-  const [program] = blocks(await readFile("../../docs/use/verifiers.md", "utf8"));
-  assert.ok(program !== undefined, "the page has no program for Node");
-  return program;
+export async function verifierExample(): Promise<string> {
+  const [example] = codeBlocks(await readFile("../../docs/use/verifiers.md", "utf8"));
+  assert.ok(example !== undefined, "the page has no program for Node");
+  return example;
 }
 
 /** The programs by the names in their first lines. One without a name imports no package of ours: it is only a part. */
-function readPrograms(page: string): [name: string, text: string][] {
-  const ours = blocks(page).filter((text) => text.includes('"curfew'));
-  return ours.map((text) => {
+function extractExamples(page: string): [name: string, text: string][] {
+  const examples = codeBlocks(page).filter((text) => text.includes('"curfew'));
+  return examples.map((text) => {
     const name = /^\/\/ (\S+\.[jt]s)\n/.exec(text)?.[1];
     assert.ok(name !== undefined, `the first line names no file: ${text}`);
     return [name, text];
   });
 }
 
-function blocks(page: string): string[] {
+function codeBlocks(page: string): string[] {
   return [...page.matchAll(/^(?:```js\n|```ts\n)([^]*?)^```$/gm)].map(([, text = ""]) => text);
 }

@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { freePorts } from "../../../src/testing/node.js";
-import { type Cluster, until } from "../../support/cluster.js";
+import { type Cluster, waitUntil } from "../../support/cluster.js";
 import { createProject } from "./page.js";
 
 export interface Example {
@@ -25,7 +25,7 @@ export async function startExample(folder: string, cluster: Cluster): Promise<Ex
   const child = spawn(process.execPath, ["server.mjs"], { cwd: folder, env, stdio: ["ignore", "ignore", "inherit"] });
   const url = `http://127.0.0.1:${port}`;
   try {
-    await until("the example responds", async () => (await fetch(url).catch(() => null)) !== null, 60_000);
+    await waitUntil("the example responds", async () => (await fetch(url).catch(() => null)) !== null, 60_000);
   } catch (error) {
     child.kill();
     throw error;
