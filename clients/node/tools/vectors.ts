@@ -57,7 +57,8 @@ class ScenarioRunner {
 
   /** Runs one step. Throws if the verifier's behavior differs from the scenario. */
   step(step: Step): void {
-    [this.#clock.bootUs, this.#clock.wallMs] = [step.boot_us, step.wall_ms];
+    this.#clock.bootUs = step.boot_us;
+    this.#clock.wallMs = step.wall_ms;
     const now = this.#core.clock.read();
     if (step.ask !== undefined) this.#tracker.registerNonce(step.ask);
     else if (step.list !== undefined) this.#ignoreInvalidResponse(() => this.#tracker.handleListPage(Buffer.from(step.list ?? "")));

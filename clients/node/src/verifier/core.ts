@@ -142,7 +142,8 @@ export class Core {
   }
 
   #checkTimes(claims: Claims, now: ClockReading): void {
-    const [nowMs, leewayMs] = [this.#timeMs(now), this.#options.leewayMs];
+    const nowMs = this.#timeMs(now);
+    const { leewayMs } = this.#options;
     if (Math.max(claims.iat, claims.nbf ?? 0) * 1000 > nowMs + leewayMs) throw new InvalidJwt("it is not valid yet");
     if (nowMs >= claims.exp * 1000 + leewayMs) throw new Refused("token_expired", "the JWT has expired");
   }

@@ -393,7 +393,10 @@ export class RequestSession {
       await revokeRetired(this.#services, retired, "logout");
       return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
     });
-    [this.#login, this.#rejection, this.#presented, this.#wasRead] = [null, null, [], true];
+    this.#login = null;
+    this.#rejection = null;
+    this.#presented = [];
+    this.#wasRead = true;
     this.#cookies.remove();
     refresh.clear(kept);
     if (this.#isLongLived) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));

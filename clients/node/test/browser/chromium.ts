@@ -79,7 +79,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   test("the example works as the manual describes", async () => {
     profile.setDefaultTimeout(120_000);
-    const [first, second] = [await profile.newPage(), await profile.newPage()];
+    const first = await profile.newPage();
+    const second = await profile.newPage();
     const expectText = (text: string): Promise<unknown> => Promise.all([first, second].map((tab) => tab.getByText(text).waitFor()));
     for (const tab of [first, second]) await tab.goto(site.url);
     await expectText("Not logged in");
@@ -100,7 +101,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     const tabs = [first, await openTab(), await openTab(), await openTab()];
     for (let round = 1; round <= 20; round++) {
       await advanceTenMinutes();
-      const [previous, held] = [await token(), network.hold(REFRESH)];
+      const previous = await token();
+      const held = network.hold(REFRESH);
       const statuses = Promise.all([...tabs, ...tabs].map(hello));
       await waitUntil("three tabs wait for the lock", async () => (await lockWaiters(first)) === 3);
       (await held)();
@@ -126,7 +128,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   });
 
   test("another tab takes over when the refreshing tab closes", async () => {
-    const [closing, other] = [await login(await openTab()), await openTab()];
+    const closing = await login(await openTab());
+    const other = await openTab();
     await advanceTenMinutes();
     const held = network.hold(REFRESH);
     await closing.evaluate("void session.jwt()");
@@ -137,7 +140,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   });
 
   test("a copied cookie revokes the session, and every tab reports it", async () => {
-    const [owner, idle] = [await login(await openTab()), await openTab()];
+    const owner = await login(await openTab());
+    const idle = await openTab();
     const copy = await browser.newContext();
     await copy.addCookies(await profile.cookies());
     const attacker = await openTab(copy);
@@ -191,7 +195,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   });
 
   test("a slow refresh can't overwrite the cookie from a step-up", async () => {
-    const [first, second] = [await login(await openTab()), await openTab()];
+    const first = await login(await openTab());
+    const second = await openTab();
     await advanceTenMinutes();
     await first.evaluate("skewMs = 0");
     const held = network.hold(REFRESH);

@@ -55,7 +55,8 @@ async function openTabs({ mock }: TestContext, user: string | null = "ada") {
   mock.method(globalThis, "fetch", (request: Request) => Promise.resolve(backend.respond(request)));
   mock.method(Date, "now", () => backend.now * 1000);
   const open = () => new BrowserSession({ refreshUrl: `${SITE}/refresh` });
-  const [tab, other] = [open(), open()];
+  const tab = open();
+  const other = open();
   backend.cookie = user;
   await other.jwt();
   backend.now += LIFETIME_SECONDS;

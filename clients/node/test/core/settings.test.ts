@@ -37,7 +37,8 @@ test("what editors and shells add is removed", () => {
 
 test("the CA comes from a file, too", () => {
   const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
-  const [file, pem] = [join(folder, "ca.pem"), "-----BEGIN CERTIFICATE-----\nAAAA"];
+  const file = join(folder, "ca.pem");
+  const pem = "-----BEGIN CERTIFICATE-----\nAAAA";
   const read = (): string | null => resolveSettings({ apiKey }, { CURFEW_CA_FILE: `"${file}"` }).ca;
   writeFileSync(file, `\uFEFF${pem}\r\n`);
   assert.equal(read(), pem);

@@ -41,7 +41,8 @@ describe("acting as a user", { skip: missingBinary, timeout: 60_000 }, () => {
   });
 
   test("session names both, and ends with that of the member of staff", async () => {
-    const [staff, user] = [new Browser(shop.url), new Browser(shop.url)];
+    const staff = new Browser(shop.url);
+    const user = new Browser(shop.url);
     assert.equal((await staff.post("/act")).status, 401, "nobody can act without a login");
     await staff.post("/login", { "x-user": "support-1" });
     const staffCookies = new Map(staff.cookies);

@@ -41,7 +41,8 @@ test("misplaced guard of Express lets nobody in", async (t) => {
 
 test("guard behind its handler stops Express", async (t) => {
   for (const framework of FRAMEWORKS) {
-    const [wrong, right] = [framework.Router(), framework.Router()];
+    const wrong = framework.Router();
+    const right = framework.Router();
     wrong.get("/account", sendSecret, forExpress.requireLogin());
     right.route("/account").get(sendSecret).post(forExpress.requireLogin(), sendSecret);
     for (const [router, expected] of [[wrong, /does not guard \/account; put it before/], [right, /^secret$/]] as const) {
@@ -156,7 +157,8 @@ test("server that cannot cut a download warns once", async (t) => {
   const warnings = collectWarnings(t);
   const app = express().use(forExpress.curfew());
   const folder = await mkdtemp(join(tmpdir(), "curfew-"));
-  const [tcpServer, unixServer] = [await listen(app), createServer(app).listen(join(folder, "s"))];
+  const tcpServer = await listen(app);
+  const unixServer = createServer(app).listen(join(folder, "s"));
   t.after(async () => {
     tcpServer.close();
     unixServer.close();

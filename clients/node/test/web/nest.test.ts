@@ -45,7 +45,8 @@ test("perSession keeps the pages of sessions apart", async (t) => {
   const shops: AppOptions[] = [{ decorators: [UseInterceptors(perSession(CacheInterceptor))] }, { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] }];
   for (const shop of shops) {
     const browser = await start(t, shop);
-    const [ada, bob] = [cluster.login("ada", { claims: { role: "admin" } }), cluster.login("bob")];
+    const ada = cluster.login("ada", { claims: { role: "admin" } });
+    const bob = cluster.login("bob");
     const pages = [];
     for (const headers of [ada.headers, bob.headers, {}, ada.headers, {}]) pages.push((await browser.get("/", headers)).text);
     assert.deepEqual(pages, ["ada admin 1", "bob undefined 2", "null undefined 3", "ada admin 1", "null undefined 3"]);

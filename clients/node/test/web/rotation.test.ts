@@ -30,7 +30,8 @@ test("the fake rotates after 10 minutes and detects a copy that keeps pace", asy
   assert.equal(await refresh(refresh_token), "");
   await assert.rejects(client.authenticate({ session_jwt }), { code: "jwt_too_old_to_refresh" });
   context.mock.timers.tick(1);
-  const [owner, copy] = [await refresh(refresh_token), await refresh(refresh_token)];
+  const owner = await refresh(refresh_token);
+  const copy = await refresh(refresh_token);
   context.mock.timers.tick(600_000);
   await refresh(owner);
   await assert.rejects(refresh(copy), { name: "LoginRequired", code: "refresh_token_reused" });
@@ -52,7 +53,8 @@ for (const state of ["active", "expired", "revoked"]) {
   for (const user of ["ada", "bob"]) {
     test(`a logout with ada's ${state} JWT and ${user}'s cookie ends only her sessions`, async (context) => {
       context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
-      const [ada, next] = [cluster.login("ada", { rotation: "cookie" }), cluster.login(user, { rotation: "cookie" })];
+      const ada = cluster.login("ada", { rotation: "cookie" });
+      const next = cluster.login(user, { rotation: "cookie" });
       if (state === "expired") context.mock.timers.tick(900_000);
       if (state === "revoked") cluster.revoke(ada);
       const response = await call({ headers: { ...ada.headers, cookie: next.cookie } }, (session) => session.logout(), new Sessions());
@@ -63,14 +65,16 @@ for (const state of ["active", "expired", "revoked"]) {
 }
 
 test("a logout with an invalid JWT and another user's cookie fails", async () => {
-  const [ada, bob] = [cluster.login("ada", { rotation: "cookie" }), cluster.login("bob", { rotation: "cookie" })];
+  const ada = cluster.login("ada", { rotation: "cookie" });
+  const bob = cluster.login("bob", { rotation: "cookie" });
   const authorization = ada.headers.authorization.replace(/[^.]+$/, bob.jwt.split(".")[2] ?? "");
   const response = await call({ headers: { authorization, cookie: bob.cookie } }, (session) => session.logout());
   assert.deepEqual([response.status, cluster.isLoggedIn(bob)], [401, true]);
 });
 
 test("a logout identifies the cookie's user without the sessions:read scope", async (context) => {
-  const [ada, bob] = [cluster.login("ada", { rotation: "cookie" }), cluster.login("bob", { rotation: "cookie" })];
+  const ada = cluster.login("ada", { rotation: "cookie" });
+  const bob = cluster.login("bob", { rotation: "cookie" });
   context.mock.method(sessions.client, "request", () => Promise.reject(new CurfewError("no scope", { code: "insufficient_scope", status: 403 })), { times: 1 });
   const response = await call({ headers: { ...ada.headers, cookie: bob.cookie } }, (session) => session.logout());
   assert.deepEqual([response.status, cluster.isLoggedIn(ada), cluster.isLoggedIn(bob)], [200, false, true]);

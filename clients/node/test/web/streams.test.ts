@@ -76,7 +76,8 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
       const reader = response.body?.getReader();
       return { read: async () => (await reader?.read())?.done === true, wasCancelled: () => wasCancelled };
     };
-    const [events, download] = [await open("text/event-stream"), await open("application/json")];
+    const events = await open("text/event-stream");
+    const download = await open("application/json");
     assert.deepEqual([await events.read(), await download.read()], [false, false]);
     const broken = assert.rejects(download.read(), { code: "session_revoked" });
     await cluster.revoke({ user_id: "eve" });

@@ -43,7 +43,8 @@ test("what a test does to the cluster counts at once", async () => {
 });
 
 test("verifier and client use the stand-in", async () => {
-  const [verifier, client] = [new Verifier(), new Client()];
+  const verifier = new Verifier();
+  const client = new Client();
   const ada = cluster.login("ada");
   await verifier.ready();
   assert.equal(verifier.verify(ada.jwt).userId, "ada");

@@ -75,7 +75,10 @@ export class EventParser {
   /** An event without data is none. */
   #endEvent(): ServerEvent | null {
     const event = this.#data.length === 0 ? null : { name: this.#name, data: this.#data.join("\n"), id: this.#id };
-    [this.#name, this.#data, this.#id, this.#eventBytes] = ["", [], null, 0];
+    this.#name = "";
+    this.#data = [];
+    this.#id = null;
+    this.#eventBytes = 0;
     return event;
   }
 }

@@ -151,7 +151,9 @@ export class Tracker {
 
   #handleHello(message: Message, hasPosition: boolean, now: ClockReading): void {
     const freshness = message.freshnessFields();
-    const [cluster, subscriber, nonce] = [message.string("cluster"), message.string("subscriber"), message.optionalString("nonce")];
+    const cluster = message.string("cluster");
+    const subscriber = message.string("subscriber");
+    const nonce = message.optionalString("nonce");
     const heartbeatMs = Math.min(message.integer("heartbeat_ms"), HEARTBEAT_MAX_MS);
     this.#setCluster(cluster);
     const anchoredAt = this.#consumeNonce(nonce, freshness);
@@ -174,7 +176,8 @@ export class Tracker {
   }
 
   #handleRevocation(message: Message, now: ClockReading): void {
-    const [index, revocations] = [message.integer("index"), message.revocations()];
+    const index = message.integer("index");
+    const revocations = message.revocations();
     if (this.#storeRevocations(revocations, now)) this.#stream?.markApplied(index, now);
     else this.#requiredListIndex = Math.max(this.#requiredListIndex ?? 0, index);
   }
@@ -191,7 +194,8 @@ export class Tracker {
     this.#core.allowTimeReset();
     // The response to an earlier request may still have the old time.
     this.#pendingNonces.clear();
-    [this.#position, this.#listCluster] = [null, null];
+    this.#position = null;
+    this.#listCluster = null;
     this.#requiredListIndex = Math.max(this.#requiredListIndex ?? 0, position.index);
   }
 
@@ -201,7 +205,10 @@ export class Tracker {
     this.#cluster = cluster;
     if (previous === null || previous === cluster) return;
     this.#core.clear();
-    [this.#position, this.#listCluster, this.#requiredListIndex, this.#isFull] = [null, null, 0, false];
+    this.#position = null;
+    this.#listCluster = null;
+    this.#requiredListIndex = 0;
+    this.#isFull = false;
     this.#listener?.onClusterChange();
   }
 
@@ -210,8 +217,11 @@ export class Tracker {
     const listCluster = this.#listCluster;
     this.#listCluster = null;
     const message = Message.parse(body);
-    const [freshness, position, revocations] = [message.freshnessFields(), message.position("position"), message.revocations()];
-    const [nonce, cursor] = [message.optionalString("nonce"), message.optionalString("next_cursor")];
+    const freshness = message.freshnessFields();
+    const position = message.position("position");
+    const revocations = message.revocations();
+    const nonce = message.optionalString("nonce");
+    const cursor = message.optionalString("next_cursor");
     if (this.#consumeNonce(nonce, freshness) === null) throw new InvalidMessage("the list does not repeat its nonce, so it may come from a cache");
     if ([this.#stream?.cluster, listCluster].some((cluster) => (cluster ?? position.cluster) !== position.cluster)) {
       throw new InvalidMessage("the list is from another cluster");
@@ -227,7 +237,8 @@ export class Tracker {
 
   #completeList(position: Position, now: ClockReading): void {
     if (position.index < (this.#requiredListIndex ?? 0)) throw new InvalidMessage("the list ends before the position where the stream resumed; the node that sent it is behind");
-    [this.#requiredListIndex, this.#isFull] = [null, false];
+    this.#requiredListIndex = null;
+    this.#isFull = false;
     this.#stream?.onListComplete(now);
     if (this.#position === null || this.#position.index < position.index) this.#position = position;
     this.#listener?.onListComplete();

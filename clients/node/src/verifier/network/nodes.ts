@@ -47,13 +47,15 @@ export class NodeSelector {
 
   /** The current node was useful, so earlier failures count no more. */
   resetBackoff(): void {
-    [this.#failures, this.#rejections] = [0, 0];
+    this.#failures = 0;
+    this.#rejections = 0;
   }
 
   /** Selects the next node. Returns the pause before it, in milliseconds. */
   next(reason: DisconnectReason): number {
     if (reason === "list_needed") return withJitter(FIRST_ROUND_DELAY_MS);
-    [this.#index, this.#preferredIndex] = [this.#preferredIndex ?? this.#index + 1, null];
+    this.#index = this.#preferredIndex ?? this.#index + 1;
+    this.#preferredIndex = null;
     if (reason === "not_fresh") return 0;
     if (reason === "rejected") return this.#backoffMs(++this.#rejections, REJECTION_BACKOFF_MS);
     return this.#backoffMs(++this.#failures, FAILURE_BACKOFF_MS);

@@ -111,7 +111,8 @@ export class Subscription {
       this.#silenceTimer.refresh();
       return;
     }
-    [this.#timeoutMs, this.#isSilent] = [timeoutMs, false];
+    this.#timeoutMs = timeoutMs;
+    this.#isSilent = false;
     clearTimeout(this.#silenceTimer);
     this.#silenceTimer = this.#startSilenceTimer(timeoutMs);
   }

@@ -70,7 +70,9 @@ export class CrossSitePolicy {
   violatesLax(request: WebRequest): boolean {
     const { header } = request;
     if (this.sameSite === "lax" || (this.sameSite === null && this.#sites.length === 0)) return false;
-    const [site, origin, referer] = [header("sec-fetch-site"), header("origin"), header("referer")];
+    const site = header("sec-fetch-site");
+    const origin = header("origin");
+    const referer = header("referer");
     const isCrossSite = site === null ? origin !== null && siteOf(hostnameOf(origin)) !== applicationSite(request) : site === "cross-site";
     const isTopLevelNavigation = header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
     if (!isCrossSite || isTopLevelNavigation) return false;
