@@ -14,7 +14,7 @@ export default defineConfig(
     },
   },
   {
-    // `describe` and `test` of node:test return promises that the runner itself awaits.
+    // The node:test runner awaits the promises that `describe` and `test` return.
     files: ["test/**/*.ts", "test/**/*.tsx"],
     rules: { "@typescript-eslint/no-floating-promises": ["error", { allowForKnownSafeCalls: [{ from: "package", name: ["test", "describe", "it", "suite"], package: "node:test" }] }] },
   },

@@ -1,5 +1,5 @@
 /**
- * Measures the time from the acknowledgement of a revocation to the refusal in many processes of Node.js.
+ * Measures how long it takes many Node.js processes to reject a JWT after its revocation is acknowledged.
  *
  *     npm run bench:revoke -- 100
  */
@@ -14,7 +14,7 @@ if (missingBinary !== false) throw new Error(missingBinary);
 await using cluster = await Cluster.start();
 const client = new Client(cluster.settings);
 const services: Service[] = [];
-// A few at a time: a process needs the processor most while it starts.
+// Start a few at a time, because startup is CPU-intensive.
 while (services.length < PROCESSES) services.push(...(await Promise.all([1, 2, 3, 4].map(() => Service.start(cluster.settings)))));
 
 const firstMs: number[] = [];

@@ -10,7 +10,7 @@ import { sessionId, TestVerifier } from "../test/support/scenario.js";
 const ROUNDS = 9;
 const ROUND_MS = 250;
 const SESSIONS = 1_000;
-/** More than one core verifies in a round. */
+/** Must exceed the number of JWTs that one core can verify in a round. */
 const NEW_JWTS_PER_ROUND = 6_000;
 
 const test = new TestVerifier();
@@ -18,7 +18,7 @@ const keys = createLocalJWKSet(test.jwks);
 const options = { algorithms: ["ES256"], typ: "at+jwt", issuer: "https://id.example.com", audience: "curfew", currentDate: new Date(test.clock.wallMs) };
 let counter = 0;
 
-/** Each request brings its JWT in new bytes, so its text is new each time. */
+/** Allocates a new string each time, as parsing a real request would. */
 function nextJwt(jwts: readonly Buffer[]): string {
   return jwts[counter++ % jwts.length]?.toString("latin1") ?? "";
 }
@@ -32,14 +32,14 @@ function cpuTimeMs(): number {
   return (user + system) / 1000;
 }
 
-/** Verifies for a while, and returns the rate in a second. */
+/** Returns the number of verifications per second of CPU time. */
 async function measure(verify: () => unknown): Promise<number> {
   const startMs = cpuTimeMs();
   let count = 0;
   while (cpuTimeMs() - startMs < ROUND_MS) {
     for (let index = 0; index < 20; index++) {
       const result = verify();
-      // Waiting for a result that is already there would take longer than the verification.
+      // Awaiting a synchronous result would take longer than the verification.
       if (result instanceof Promise) await result;
     }
     count += 20;

@@ -41,7 +41,7 @@ export class CurfewError extends Error {
     return isApplicationError ? 500 : this.status;
   }
 
-  /** Some error handlers write the status into the error. */
+  /** Some error handlers assign to this property. */
   set statusCode(value: number) {
     Object.defineProperty(this, "statusCode", { value, writable: true });
   }

@@ -1,5 +1,5 @@
 /**
- * Sessions for Express 4 and 5, and for every server that takes the same middleware, such as Connect.
+ * Sessions for Express 4 and 5, and for compatible servers such as Connect.
  *
  *     app.use(curfew());
  *     app.get("/account", requireLogin(), (req, res) => res.send(`Hello ${req.curfew.userId}`));
@@ -18,23 +18,21 @@ import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
 declare global {
-  // eslint-disable-next-line @typescript-eslint/no-namespace -- Express takes new members of its request only here.
+  // eslint-disable-next-line @typescript-eslint/no-namespace -- Express types are extended through this namespace.
   namespace Express {
     interface Request {
-      /** Who is logged in. The middleware `curfew()` sets it. */
+      /** The request's session, set by the `curfew()` middleware. */
       curfew: RequestSession;
     }
   }
 }
 
-/** @hidden Internal. A request after the middleware `curfew()`. */
+/** @hidden Internal. A request that has passed through the `curfew()` middleware. */
 export type CurfewRequest = IncomingMessage & { curfew: RequestSession };
 /** Calls the next middleware, or the error handler. */
 export type Next = (error?: unknown) => void;
-/** A middleware of Express. */
 export type Middleware = (request: IncomingMessage, response: ServerResponse, next: Next) => void;
 
-/** The settings of `requireLogin`. */
 export type RequireLoginOptions = GuardOptions;
 
 /** Creates the middleware that sets `req.curfew`. Use its `sessions` property for WebSockets and `close`. */
@@ -99,14 +97,14 @@ function sessionOf(request: IncomingMessage & { curfew?: RequestSession }): Requ
   throw new SettingsError("the middleware `curfew()` is missing; add `app.use(curfew())` before the routes");
 }
 
-/** What Express adds to a request. Connect does not. */
+/** These properties are optional because Connect doesn't set them. */
 interface ExpressRequest extends IncomingMessage {
   secure?: boolean;
   ip?: string;
   app?: ExpressApp & { get?: (name: string) => ((address: string | undefined, hop: number) => boolean) | undefined };
 }
 
-/** What Express knows of `X-Forwarded-*` by its setting `trust proxy`. Its `host` has no port in Express 4. */
+/** Honors the `trust proxy` setting. Reads the host header directly, because Express 4 omits the port from `req.host`. */
 function readForwarded(request: ExpressRequest): Forwarded {
   const isTrustedProxy = request.app?.get?.("trust proxy fn");
   const isTrusted = isTrustedProxy?.(request.socket.remoteAddress, 0) === true;

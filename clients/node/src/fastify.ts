@@ -18,7 +18,7 @@ import { Sessions, type WebSettings } from "./web/sessions.js";
 
 declare module "fastify" {
   interface FastifyRequest {
-    /** Who is logged in. */
+    /** The request's session. */
     curfew: RequestSession;
   }
   interface FastifyInstance {
@@ -27,26 +27,25 @@ declare module "fastify" {
   }
 }
 
-/** The settings of `requireLogin`. */
 export type RequireLoginOptions = GuardOptions;
 
-/** A hook of Fastify, for `preHandler`. */
+/** A Fastify `preHandler` hook. */
 export type Hook = (request: FastifyRequest, reply: FastifyReply, done: (error?: Error) => void) => void;
 
-/** The options that Fastify takes for each plug-in. */
+/** Options that Fastify accepts for every plugin. */
 const FASTIFY_OPTIONS = ["prefix", "logLevel", "logSerializers"];
 
-/** The options of a route whose hooks run before the handler, and get the arguments that a guard takes. */
+/** Route hooks that run before the handler and match a guard's signature. */
 const GUARD_HOOKS = ["onRequest", "preValidation", "preHandler"];
 const guards = new WeakSet<object>([requireLogin]);
 const checkedApps = new WeakSet<FastifyInstance>();
 
-/** The plug-in that sets `request.curfew`. */
+/** The plugin that sets `request.curfew`. */
 export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
   try {
     addHooks(app, new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)))));
   } catch (error) {
-    // Fastify does not catch the errors of a plug-in with a callback.
+    // Fastify doesn't catch errors thrown by callback-style plugins.
     done(error as Error);
     return;
   }
@@ -63,7 +62,7 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   });
   checkRoutes(app);
   app.addHook("onRequest", (request, reply, next) => {
-    // The request of `injectWS` has no socket, which the getters of Fastify need.
+    // These Fastify getters need a socket, which `injectWS` requests lack.
     const forwarded = "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
     sessions.open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent }).then(
       (session) => {
@@ -79,12 +78,12 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   });
 }
 
-// After `register` without `await`, the routes come before the plug-in. Fastify announces each new application here.
+// If `register` isn't awaited, routes are added before the plugin runs, so hook into each application at creation.
 subscribe("fastify.initialization", (message) => {
   checkRoutes((message as { fastify: FastifyInstance }).fastify);
 });
 
-/** Other plug-ins may still move a guard within the options of its route, so the check waits for them. */
+/** Defers the check until `onReady`, because other plugins may still rewrite route options. */
 function checkRoutes(app: FastifyInstance): void {
   if (checkedApps.has(app)) return;
   checkedApps.add(app);
@@ -95,7 +94,7 @@ function checkRoutes(app: FastifyInstance): void {
   });
 }
 
-/** Fastify ignores an unknown option and hooks inside another option, and runs some hooks after the handler. */
+/** Fastify ignores unknown options and nested hooks, and runs some hooks after the handler. */
 function findMisplacedGuard(route: RouteOptions): SettingsError | undefined {
   const effectiveHooks = hooksOf(route);
   const isIneffectiveGuard = (hook: unknown): boolean => guards.has(hook as object) && !effectiveHooks.includes(hook);
@@ -107,14 +106,14 @@ function hooksOf(options: unknown): unknown[] {
   return GUARD_HOOKS.flatMap((name) => (options as Record<string, unknown> | null | undefined)?.[name]);
 }
 
-// Without it, Fastify would hide the hooks from the routes outside of the plug-in.
+// Disable encapsulation, so that the hooks apply to routes outside the plugin.
 Object.assign(curfew, { [Symbol.for("skip-override")]: true, [Symbol.for("fastify.display-name")]: "curfew" });
 
 /** Allows only logged-in users. Other requests get a 401 response or a redirect to the login page. */
 export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {
-    // `onSend` passes the payload in the place of `done`, and would run again for the refusal.
+    // An `onSend` hook receives the payload instead of `done`, and would run again for the rejection.
     if (reply.sent || typeof done !== "function") throw toUserError(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
     const rejection = guard(request.curfew, request.headers.accept);
     if (rejection === null) done();
@@ -126,7 +125,7 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
 }
 preventUseAsNestGuard(requireLogin);
 
-/** The page on which users see their devices and log them out: `app.register(devices, { path: "/devices" })`. */
+/** Serves a page where users can list and log out their devices: `app.register(devices, { path: "/devices" })`. */
 export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
   app.route({
     method: ["GET", "POST"],

@@ -22,15 +22,14 @@ import { Sessions, type WebSettings } from "./web/sessions.js";
 export { RequestSession } from "./web/session.js";
 export { Sessions };
 
-/** The settings of `requireLogin`. */
 export type RequireLoginOptions = GuardOptions;
 
-/** Where the settings come from, such as the `ConfigService`. */
+/** Loads the settings from other providers, such as `ConfigService`. */
 export interface AsyncSettings extends Pick<DynamicModule, "imports">, Pick<FactoryProvider, "inject"> {
   useFactory: (...injected: never[]) => WebSettings | Promise<WebSettings>;
 }
 
-/** What the request and the response have on both platforms. */
+/** The request properties that Express and Fastify have in common. */
 type NestRequest = Pick<IncomingMessage, "headers"> & { curfew?: RequestSession | null };
 interface NestResponse {
   readonly raw?: { readonly headersSent: boolean; destroy(): void };
@@ -60,7 +59,7 @@ export class CurfewModule {
     this.#sessions = sessions;
   }
 
-  /** Nest calls it before it adds the middleware of modules, and the routes. */
+  /** Called by Nest before it adds module middleware and routes. */
   configure(): void {
     const adapter = this.#host.httpAdapter;
     if (adapter.getType() === "fastify") addHooks(adapter.getInstance(), this.#sessions);
@@ -75,7 +74,7 @@ Module({})(CurfewModule);
 Inject(HttpAdapterHost)(CurfewModule, undefined, 0);
 Inject(Sessions)(CurfewModule, undefined, 1);
 
-/** An `HttpException`, so that a filter of the application that catches all errors knows its status. */
+/** Extends `HttpException` so that catch-all exception filters can read its status. */
 class GuardRejection extends HttpException {
   readonly answer: Answer;
   readonly extensions: object;
@@ -105,7 +104,7 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
 }
 preventUseAsNestGuard(requireLogin);
 
-/** Passes the {@link RequestSession} to a parameter of a handler. */
+/** Injects the {@link RequestSession} into a handler parameter. */
 export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));
 
 /** The part of `CacheInterceptor` that Nest documents for subclasses. */
@@ -133,7 +132,7 @@ export function perSession<Interceptor extends Type<NestInterceptor>>(intercepto
   return SessionCache as unknown as Interceptor;
 }
 
-/** The check waits for `useGlobalInterceptors`, which comes after the providers. */
+/** Defers the check, because `useGlobalInterceptors` is called after providers are created. */
 function makeCacheCheck(modules: ModulesContainer, config: ApplicationConfig): OnModuleInit {
   return {
     onModuleInit: () => {

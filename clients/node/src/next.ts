@@ -16,12 +16,10 @@ import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 import { mustBeAwaited } from "./web/unawaited.js";
 
-/** A route handler of Next.js. */
 export type RouteHandler<Context> = (request: NextRequest, context: Context) => Promise<Response>;
-/** A route handler that also gets the session. */
+/** A route handler that also receives the session. */
 export type SessionHandler<Context> = (request: NextRequest, session: RequestSession, context: Context) => Response | Promise<Response>;
 
-/** The settings of `protect`. */
 export type ProtectOptions = GuardOptions;
 
 /** Next.js loads this module several times into one process. All copies share one verifier. */
@@ -49,10 +47,10 @@ export function curfew(): Promise<RequestSession> {
 
 async function openSession(): Promise<RequestSession> {
   const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
-  // After an action has logged in, the header still has the old cookie.
+  // After a login in a server action, only the cookie store contains the new cookie.
   const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
   const header = (name: string): string | null => (name === "cookie" ? [...currentCookies, requestHeaders.get(name) ?? ""].join("; ") : requestHeaders.get(name));
-  // Next.js does not tell the method here. Browsers send `Origin` with each POST.
+  // Next.js doesn't expose the method here, but browsers send `Origin` with every POST.
   const method = requestHeaders.has("origin") ? "POST" : "GET";
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
   const session = await sessions().openFacts(request, {
@@ -61,7 +59,7 @@ async function openSession(): Promise<RequestSession> {
       setNextCookie(store, cookie);
     },
   });
-  // A browser sends no body with a GET, and each action has one. A cache stores no response to a POST.
+  // A body indicates a POST, such as a server action, whose response is never cached.
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   after(() => {
@@ -70,7 +68,7 @@ async function openSession(): Promise<RequestSession> {
   return session;
 }
 
-/** Makes a route handler that gets the session. If it throws `LoginRequired` or `Unavailable`, the response is 401 or 503. */
+/** Wraps a route handler and passes it the session. `LoginRequired` becomes a 401 response, and `Unavailable` a 503. */
 export function route<Context>(handler: SessionHandler<Context>): RouteHandler<Context> {
   return (request, context) =>
     sessions().fetch(
@@ -79,7 +77,7 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
         try {
           return await handler(request, session, context);
         } catch (error) {
-          // `redirect()` of Next.js throws, and then only cookies in its store count.
+          // `redirect()` throws, and Next.js then sends only the cookies in its own store.
           const changes = error instanceof CurfewError ? [] : session.cookiesAtBegin();
           for (const cookie of changes) setNextCookie(await cookies(), cookie);
           throw error;
@@ -99,9 +97,9 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
     sessions().fetch(
       request,
       (session) => {
-        // The router of Next.js fetches pages with any `Accept`.
+        // Assume HTML, because the Next.js router fetches pages with other `Accept` values.
         const rejection = guard(session, "text/html");
-        // This header takes the place of the page's own, which lets a CDN keep a static page for a year.
+        // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
         return headers.location === undefined ? new Response(body, { status, headers }) : NextResponse.redirect(new URL(headers.location, request.url), status);
@@ -110,7 +108,7 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
     );
 }
 
-/** The page on which users see their devices and log them out: `export const { GET, POST } = devices()` in a `route.ts`. */
+/** Serves a page where users can list and log out their devices. In `route.ts`: `export const { GET, POST } = devices()`. */
 export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>; POST: RouteHandler<unknown> } {
   const handler = route(async (request, session) => {
     const { status, headers, body } = await devicesPage(session, request, options);
@@ -119,13 +117,13 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
   return { GET: handler, POST: handler };
 }
 
-/** Without `route`, only a cookie reaches the response of a route handler. nginx stores no response that sets one. */
+/** Sets a dummy cookie, which stops nginx from caching the response. Without `route`, no other header can be set. */
 function preventRouteCaching(store: Awaited<ReturnType<typeof cookies>>, session: RequestSession): void {
   if (!session.hasUser) return;
   try {
     store.set({ name: "curfew-private", value: "", maxAge: 0 });
   } catch {
-    // A page takes no cookie, and Next.js makes it private. Within `after`, the response is over.
+    // This throws in pages, which Next.js already marks as private, and in `after`, when the response has been sent.
     return;
   }
   const state = (shared[SHARED] ??= {});

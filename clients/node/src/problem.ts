@@ -8,7 +8,7 @@ export interface Answer {
   readonly body: string;
 }
 
-/** A page of another site has sent the request. */
+/** The request came from a page on another site. */
 export class CrossSiteRequest extends CurfewError {
   override readonly name: string = "CrossSiteRequest";
 
@@ -20,7 +20,7 @@ export class CrossSiteRequest extends CurfewError {
   }
 }
 
-/** A guard refuses a login that is too weak or too old. The challenge names what the guard asks for. */
+/** Carries the guard's requirements for the `WWW-Authenticate` header. */
 export class StepUpChallenge extends StepUpRequired {
   readonly parameters: Readonly<Record<string, string>>;
 
@@ -33,7 +33,7 @@ export class StepUpChallenge extends StepUpRequired {
   }
 }
 
-/** @hidden Internal. The response to a request that has failed with this error: a problem document (RFC 9457). */
+/** @hidden Internal. Converts an error to a problem document response (RFC 9457). */
 export function problem(error: CurfewError): Answer {
   const publicError = sanitize(error);
   const document = { title: http.STATUS_CODES[publicError.status] ?? "Error", status: publicError.status, code: publicError.code, detail: publicError.message };
@@ -44,14 +44,14 @@ export function problem(error: CurfewError): Answer {
   };
 }
 
-/** As `problem`. A mistake of the server also appears in its log. */
+/** Like `problem`, but also logs internal errors. */
 export function reportProblem(error: CurfewError): Answer {
   return problem(toUserError(error));
 }
 
 const logged = new WeakSet<CurfewError>();
 
-/** Prepares an error for the error handler of a framework. An API key that a node refuses must not become a 401 of the user. */
+/** Prepares an error for a framework's error handler. A rejected API key must not reach the user as a 401. */
 export function toUserError(error: CurfewError): CurfewError {
   const publicError = sanitize(error);
   if (publicError.status === 500 && !logged.has(publicError)) {
@@ -61,18 +61,21 @@ export function toUserError(error: CurfewError): CurfewError {
   return withHttpProperties(publicError);
 }
 
-/** Express responds with the `status` of an error, which is that of the node. This header has the middleware send 500 in its place. */
+/** Express responds with `error.status`, which is the node's status. This header tells the middleware to send 500 instead. */
 export const NODE_STATUS_HEADER = "curfew-node-status";
 
 const GRAPHQL_CODES: Readonly<Record<number, string>> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 503: "SERVICE_UNAVAILABLE" };
 
-/** GraphQL servers pass on the member `extensions` of an error. */
+/** GraphQL servers forward an error's `extensions` property to the client. */
 export function graphqlExtensions(status: number): { code?: string } {
   const code = GRAPHQL_CODES[status];
   return code === undefined ? {} : { code };
 }
 
-/** Express, Koa and Fastify respond with the member `headers` of an error, Hono with `getResponse`. Koa's CORS middleware writes to it. */
+/**
+ * Adds `headers` for Express, Koa, and Fastify, and `getResponse` for Hono. Koa's CORS middleware requires `headers` to
+ * be writable.
+ */
 export function withHttpProperties(error: CurfewError): CurfewError {
   if ("headers" in error) return error;
   const getResponse = (): Response => {
@@ -87,7 +90,6 @@ export function withHttpProperties(error: CurfewError): CurfewError {
   });
 }
 
-/** The headers that a response with this error must have. */
 export function errorHeaders(error: CurfewError): Record<string, string> {
   return {
     "cache-control": "no-store",
@@ -104,7 +106,7 @@ function sanitize(error: CurfewError): CurfewError {
   return new CurfewError("the server cannot check sessions; see its log for the cause", { code: "internal", status: 500, cause: error });
 }
 
-/** RFC 6750: without a credential in the request, the challenge has no error code. RFC 9470 has the one for a step-up. */
+/** Builds the `WWW-Authenticate` value (RFC 6750, and RFC 9470 for step-up). A missing credential has no error code. */
 function challenge(error: CurfewError): string {
   if (error.code === "token_missing") return "Bearer";
   const parameters = {
@@ -115,7 +117,7 @@ function challenge(error: CurfewError): string {
   return `Bearer ${Object.entries(parameters).map(([name, value]) => `${name}="${value}"`).join(", ")}`;
 }
 
-/** What a verifier refuses, in the words of the client. */
+/** Converts a verifier error to the equivalent client error. */
 export function fromRefused(refused: Refused): CurfewError {
   const details = { code: refused.code, status: refused.status, retryAfter: refused.retryAfter, cause: refused };
   return refused.status === 503 ? new Unavailable(refused.message, details) : new LoginRequired(refused.message, details);

@@ -41,14 +41,14 @@ export interface ResolvedSettings {
 const DEFAULT_NODE = "http://127.0.0.1:7400";
 const NODES_MAX = 64;
 
-/** With those of the web part, so that one object can serve all classes. */
+/** Includes the web settings, so that one object can configure every class. */
 const SETTING_NAMES = [
   ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca"],
   ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths"],
 ];
 const validatedSettings = new WeakSet<Settings>();
 
-/** Applies the environment and the defaults. Throws an error that says what to correct. */
+/** Applies environment variables and defaults. Throws if a setting is invalid. */
 export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
   validateTypes(settings);
   const usesRealCluster = activeFakeCluster() === null;
@@ -65,7 +65,7 @@ export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv 
   return resolved;
 }
 
-/** A caller in JavaScript may pass anything. */
+/** JavaScript callers can pass values of any type. */
 function validateTypes(settings: unknown): void {
   if (typeof settings !== "object" || settings === null || "headers" in settings) {
     throw new SettingsError("the settings must be an object; as middleware, write `curfew()` with its parentheses");
@@ -79,7 +79,7 @@ function validateTypes(settings: unknown): void {
   validatedSettings.add(settings);
 }
 
-/** Removes what editors and shells add to a value: a byte-order mark, white space and quotes around it. */
+/** Strips the byte order mark, whitespace, and quotes that editors and shells add. */
 function normalize(value: string | undefined): string | undefined {
   const text = value?.replace(/^\uFEFF/, "").trim();
   const unquoted = text?.replace(/^(["'])(.*)\1$/s, "$2").trim();
@@ -102,7 +102,7 @@ function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {
   return urls;
 }
 
-/** The messages do not repeat the address, because it may hold a password. */
+/** Error messages omit the full URL, because it may contain a password. */
 function readNode(text: string): URL {
   const url = URL.canParse(text) ? new URL(text) : null;
   if (url === null || (url.protocol !== "http:" && url.protocol !== "https:")) {

@@ -7,16 +7,15 @@ import type { Clock } from "./verifier/clock.js";
 import type { Core } from "./verifier/core.js";
 import type { FeedListener } from "./verifier/feed/tracker.js";
 
-/** A call of the HTTP API. */
 export interface FakeRequest {
   readonly method: string;
   readonly path: string;
-  /** JSON. */
+  /** The JSON-encoded body. */
   readonly body: string | undefined;
   readonly bearer?: string | undefined;
 }
 
-/** A verifier, as the stand-in feeds it. */
+/** The parts of a verifier that the fake cluster updates. */
 export interface VerifierHandle {
   readonly core: Core;
   readonly watches: FeedListener;
@@ -28,7 +27,7 @@ export interface VerifierHandle {
 export interface FakeCluster {
   readonly clock: Clock;
   respond(call: FakeRequest): HttpResponse;
-  /** Feeds the verifier until the signal aborts. */
+  /** Keeps the verifier up to date until the signal aborts. */
   addVerifier(verifier: VerifierHandle, signal: AbortSignal): void;
   addCookieName(name: string): void;
 }
@@ -36,19 +35,19 @@ export interface FakeCluster {
 interface GlobalState {
   standIn?: FakeCluster;
   wasRealUsed?: true;
-  /** How many nodes of `startNode` are not stopped yet. */
+  /** The number of running nodes started by `startNode`. */
   realNodes?: number;
 }
 
 /** Global, because bundlers and `jest.resetModules` load this module more than once. */
 export const globalState = ((globalThis as unknown as Record<symbol, GlobalState | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
 
-/** The stand-in for a client or a verifier that is made now. */
+/** Returns the fake cluster for new clients and verifiers, or `null` if they should use a real cluster. */
 export function activeFakeCluster(): FakeCluster | null {
   return (globalState.realNodes ?? 0) > 0 ? null : (globalState.standIn ?? null);
 }
 
-/** After this, it is too late for a stand-in: a verifier may follow a real cluster. */
+/** Makes a later import of `curfew/testing` fail, because a verifier may already follow a real cluster. */
 export function markRealClusterUsed(): void {
   globalState.wasRealUsed = true;
 }

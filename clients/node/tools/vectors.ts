@@ -27,7 +27,7 @@ interface Step {
   remembered?: number;
 }
 
-/** A file of the test vectors. */
+/** The contents of one test vector file. */
 export interface Scenario {
   name: string;
   settings: { issuer: string; audience: string; leeway_seconds: number };
@@ -36,14 +36,13 @@ export interface Scenario {
   steps: Step[];
 }
 
-/** A verifier that runs through one scenario. */
 class ScenarioRunner {
   readonly #scenario: Scenario;
   readonly #chunkSize: number;
   readonly #clock = { bootUs: 0, wallMs: 0 };
   readonly #core: Core;
   readonly #tracker: Tracker;
-  /** Whether the stream could not be read. Then the rest of it does not count. */
+  /** After a parse error, the rest of the stream is ignored. */
   #isBroken = false;
 
   constructor(scenario: Scenario, chunkSize: number) {
@@ -78,7 +77,7 @@ class ScenarioRunner {
     } else throw new Error("the step has no member that this runner knows");
   }
 
-  /** A response that cannot be used changes nothing. The steps after it show that. */
+  /** An invalid response must have no effect, which later steps verify. */
   #ignoreInvalidResponse(action: () => unknown): void {
     try {
       action();
@@ -153,7 +152,6 @@ export function runScenario(scenario: Scenario): string | null {
   return null;
 }
 
-/** Reads the scenarios in a directory. */
 export function readScenarios(folder: string): Scenario[] {
   const files = readdirSync(folder).filter((name) => name.endsWith(".json"));
   return files.sort().map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Scenario);
@@ -161,7 +159,7 @@ export function readScenarios(folder: string): Scenario[] {
 
 if (require.main === module) {
   const folder = process.argv[2];
-  // npm runs a script in the folder of the package, and says where the user is.
+  // npm runs scripts in the package directory and sets `INIT_CWD` to the caller's directory.
   const scenarios = folder === undefined ? [] : readScenarios(resolve(process.env.INIT_CWD ?? "", folder));
   if (scenarios.length === 0) {
     console.error("no test vectors; name their folder: npm run vectors -- DIR");

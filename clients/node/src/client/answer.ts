@@ -6,14 +6,11 @@ import { ApiKeyRefused, LoginRequired, RequestRefused, StepUpRequired, Unavailab
 const RETRYABLE_STATUSES = [408, 502, 503, 504];
 const API_KEY_ERROR_CODES = ["api_key_missing", "api_key_invalid", "insufficient_scope"];
 
-/** A response that is not the wanted one. */
 export interface Failure {
   readonly error: CurfewError;
-  /** Whether to try another node, or this one later. */
   readonly isRetryable: boolean;
 }
 
-/** Returns the body of a good response, or what is wrong. */
 export function parseResponse({ status, headers, body }: HttpResponse): { readonly value: unknown } | Failure {
   const value = status === 204 ? null : parseJson(body);
   if (status >= 200 && status < 300 && value !== undefined) return { value };

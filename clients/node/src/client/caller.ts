@@ -8,16 +8,13 @@ import { activeFakeCluster } from "../stand-in.js";
 import { parseResponse, type Failure } from "./answer.js";
 import { NodeList } from "./node-list.js";
 
-/** How long one try at one node may take, in milliseconds. */
 const ATTEMPT_TIMEOUT_MS = 3_000;
-/** With many nodes, an equal share would be too short for a healthy one. */
+/** Limits how many nodes split the timeout, so that a healthy node has enough time to respond. */
 const MAX_TIMEOUT_SHARES = 5;
 const BACKOFF_MS = { min: 50, max: 1_000 };
-/** The code of an error if no response came. */
 const NO_RESPONSE_CODE = "no_answer";
 const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 
-/** A call of the HTTP API. */
 export interface Call {
   readonly method: string;
   /** The path with its query string. */
@@ -27,7 +24,7 @@ export interface Call {
   readonly bearer?: string | undefined;
   /** A write is retried with the same `Idempotency-Key`, so it is applied only once. */
   readonly isWrite: boolean;
-  /** The node answers late on purpose, so one try may take longer. */
+  /** Whether the node may delay its response deliberately, which requires a longer timeout. */
   readonly mayWait?: boolean;
   readonly idempotencyKey?: string | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -50,7 +47,7 @@ export class FailoverTransport {
     this.#http.close();
   }
 
-  /** Returns the body of the response. */
+  /** Returns the parsed response body. */
   async call(call: Call): Promise<unknown> {
     const deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
     const request = { headers: this.#headers(call), body: call.body && JSON.stringify(call.body) };
@@ -117,12 +114,12 @@ export class FailoverTransport {
   }
 }
 
-/** The time for one try. It leaves time for the other nodes, because this one may hang. */
+/** Reserves time for the remaining nodes, in case this one hangs. */
 function attemptTimeoutMs(remainingMs: number, nodesLeft: number, { mayWait }: Call): number {
   return mayWait === true ? remainingMs / Math.min(nodesLeft, 2) : Math.min(remainingMs / Math.min(nodesLeft, MAX_TIMEOUT_SHARES), ATTEMPT_TIMEOUT_MS);
 }
 
-/** If each node says when to come back, the earliest of these times counts. */
+/** Returns the backoff delay. If every node sent `Retry-After`, the smallest value is a lower bound. */
 function retryDelayMs(errors: readonly CurfewError[], round: number): number {
   const retryAftersMs = errors.map(({ code, retryAfter }) => (code === NO_RESPONSE_CODE ? 0 : (retryAfter ?? 0) * 1000));
   const delayMs = Math.min(BACKOFF_MS.min * 2 ** round, BACKOFF_MS.max) * (0.5 + Math.random() / 2);

@@ -4,7 +4,6 @@ import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
-/** Options of one call. */
 export interface CallOptions {
   /** Aborts the call. */
   signal?: AbortSignal | undefined;
@@ -12,19 +11,17 @@ export interface CallOptions {
   timeoutMs?: number | undefined;
 }
 
-/** Options of a call that writes. */
 export interface WriteOptions extends CallOptions {
   /** Writes with the same key are applied only once. Default: a new random key for each call. */
   idempotencyKey?: string | undefined;
 }
 
-/** Options of a list. */
 export interface ListOptions extends CallOptions {
   /** Which sessions to list. Default: `active`. */
   status?: "active" | "all" | undefined;
 }
 
-/** Any route of the HTTP API. */
+/** A request to any HTTP API route. */
 export interface ApiRequest extends WriteOptions {
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   /** The path with its query string, such as `/v1/devices`. */
@@ -58,7 +55,7 @@ export type AuthenticatedSession = SessionAnswer & { session_jwt: string; jwt_ex
 export class Client {
   readonly #transport: FailoverTransport;
 
-  /** Throws if a setting is wrong, or if there is no API key. */
+  /** Throws if a setting is invalid or the API key is missing. */
   constructor(settings: Settings = {}) {
     this.#transport = new FailoverTransport(resolveSettings(settings));
   }
@@ -101,7 +98,7 @@ export class Client {
     return this.#read(`/v1/sessions/${encodePathSegment(sessionId)}`, options);
   }
 
-  /** Iterates over the sessions of a user, oldest first: the active ones, or with `status: "all"` also those that have ended. */
+  /** Iterates over a user's active sessions, oldest first. Pass `status: "all"` to include ended sessions. */
   async *list(userId: string, options: ListOptions = {}): AsyncGenerator<SessionShape, void, undefined> {
     const query = new URLSearchParams({ status: options.status ?? "active", limit: "1000" });
     for (;;) {
@@ -147,7 +144,7 @@ export class Client {
   }
 }
 
-/** Writes a name as one part of a path, also if it is `..`. */
+/** Also escapes dots, so that `..` isn't treated as a parent directory. */
 function encodePathSegment(name: string): string {
   return encodeURIComponent(name.toWellFormed()).replaceAll(".", "%2E");
 }

@@ -7,12 +7,12 @@ export class NodeList {
     this.#nodes = nodes;
   }
 
-  /** The position of the last write. A read that sends it shows this write, at any node. */
+  /** Sent with reads for read-your-writes consistency across nodes. */
   get position(): string | null {
     return this.#position;
   }
 
-  /** All nodes in the order in which to try them: first the one that has answered, last the one that has failed. */
+  /** The node that last responded comes first, and the node that last failed comes last. */
   get byPreference(): readonly URL[] {
     return this.#nodes;
   }
@@ -26,13 +26,13 @@ export class NodeList {
     if (position !== null && !isBefore(position, this.#position)) this.#position = position;
   }
 
-  /** The cluster was restored from a copy that lacks the last write. */
+  /** Called when the cluster was restored from a backup that predates the last write. */
   clearPosition(): void {
     this.#position = null;
   }
 }
 
-/** Whether a position is an earlier one of the same cluster. */
+/** Returns `false` for positions from different clusters. */
 function isBefore(position: string, known: string | null): boolean {
   const [cluster, index] = position.split(".");
   const [knownCluster, knownIndex] = known?.split(".") ?? [];

@@ -1,13 +1,13 @@
 import type { SecureContext } from "node:tls";
 import { readFileSync, tls } from "../builtins.js";
 
-/** Where Linux distributions and OpenSSL keep the CAs of the system. */
+/** CA bundle locations used by Linux distributions and OpenSSL. */
 const SYSTEM_CA_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
-/** The call that Node.js has since 22.15. */
+/** Available since Node.js 22.15. */
 type GetCertificates = (type: "default" | "system") => readonly string[];
 
-/** Trusts the CAs of Node.js, those of the system, and `ca`. */
+/** Trusts `ca` in addition to the Node.js and system CAs. */
 export function secureContext(ca: string | null): SecureContext {
   return tls.createSecureContext({ ca: [...new Set([...defaultCertificates(), ...(ca === null ? [] : [ca])])] });
 }

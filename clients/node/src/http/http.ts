@@ -3,36 +3,34 @@ import type { Agent, IncomingHttpHeaders, IncomingMessage } from "node:http";
 import { http, https, urlToHttpOptions } from "../builtins.js";
 import { secureContext } from "./certificates.js";
 
-/** A request to one node. */
 export interface HttpRequest {
   readonly node: URL;
-  /** The path with its query string, as it is sent. */
+  /** The URL-encoded path and query string. */
   readonly path: string;
   readonly method?: string | undefined;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
-  /** How long the response may take, in milliseconds. For a stream: its head. */
+  /** For a stream, the timeout applies only to the response headers. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A complete response. */
 export interface HttpResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
 
-/** A node gave no response, or one that cannot be used. */
+/** A node didn't respond, or its response was invalid. */
 export class NodeError extends Error {}
 
-/** Sends requests over kept connections. */
+/** Sends requests over keep-alive connections. */
 export class HttpClient {
   readonly #http: Agent;
   readonly #https: Agent | null;
   readonly #isBackground: boolean;
 
-  /** In the background, open connections do not keep the process alive. */
+  /** With `isBackground`, open connections don't keep the process alive. */
   constructor(settings: { nodes: readonly URL[]; ca: string | null }, { isBackground }: { isBackground: boolean }) {
     const needsTls = settings.nodes.some((node) => node.protocol === "https:");
     this.#http = new http.Agent({ keepAlive: true });
@@ -40,13 +38,12 @@ export class HttpClient {
     this.#isBackground = isBackground;
   }
 
-  /** Closes all connections. */
   close(): void {
     this.#http.destroy();
     this.#https?.destroy();
   }
 
-  /** Returns the complete response. Rejects with {@link NodeError}, or with the reason of `signal`. */
+  /** Reads the entire response. Rejects with {@link NodeError} or the signal's abort reason. */
   async send(request: HttpRequest, maxBytes: number): Promise<HttpResponse> {
     const deadline = createDeadline(request);
     try {
@@ -59,7 +56,7 @@ export class HttpClient {
     }
   }
 
-  /** Returns the response as soon as its head has arrived. */
+  /** Resolves as soon as the response headers arrive. */
   async open(request: HttpRequest): Promise<IncomingMessage> {
     const deadline = createDeadline(request);
     try {
@@ -81,7 +78,7 @@ export class HttpClient {
       if (this.#isBackground) outgoing.once("socket", (socket) => socket.unref());
       outgoing.once("response", resolve);
       outgoing.on("error", (error: NodeJS.ErrnoException) => {
-        // The node has closed a kept connection at the moment at which it was used again.
+        // Retry if the node closed a keep-alive connection just as it was reused.
         const isStaleConnection = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
         if (isStaleConnection) resolve(this.#sendRequest(request, signal));
         else reject(error);
@@ -131,7 +128,7 @@ function createDeadline({ timeoutMs, signal }: HttpRequest): Deadline {
   };
 }
 
-/** A reason without addresses of other services, headers or bodies. */
+/** Uses only the error code, to avoid leaking addresses, headers, or bodies. */
 function describeError(error: unknown): string {
   const code = (error as NodeJS.ErrnoException | null)?.code ?? "";
   return REASONS[code] ?? (code === "" ? "the connection failed" : `the connection failed: ${code}`);

@@ -14,15 +14,15 @@ import { Store } from "./store.js";
 /** Options for a test login: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds`, and other HTTP API fields. */
 export type TestLoginOptions = Omit<LoginOptions, "actor" | "rotation">;
 
-/** A session of a test, with all its credentials. */
+/** A test session and its credentials. */
 export interface TestLogin {
   readonly userId: string;
   readonly sessionId: string;
   readonly sessionToken: string;
   readonly jwt: string;
-  /** The value of the header `Cookie`. */
+  /** The `Cookie` header value. */
   readonly cookie: string;
-  /** For `set` of supertest, and for the option `headers` of `fetch` and `inject`. */
+  /** Request headers to pass to `fetch`, `inject`, or supertest's `set`. */
   readonly headers: { cookie: string };
 }
 
@@ -41,7 +41,7 @@ export class TestCluster {
   readonly #store = new Store(this.#feed);
   readonly #cookieNames = new Set(["__Host-session"]);
 
-  /** @internal It follows the fake timers of a test runner, and never jumps. */
+  /** @internal Follows the test runner's fake timers without registering a clock jump. */
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), suspendedMs: () => [0, 0] };
 
   /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars -- See `Client.start`. */
@@ -72,14 +72,14 @@ export class TestCluster {
     for (const record of this.#activeSessions(selector)) this.#store.revoke(record, null);
   }
 
-  /** Changes one session, or all sessions of the user with this id, as `apply: "now"` does. */
+  /** Changes one session or all of a user's sessions, as with `apply: "now"`. */
   change(selector: Selector, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
     const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
     for (const record of sessions) this.#store.change(record, { ...changes, apply: "now" });
   }
 
-  /** Whether this session is active, or the user with this id has an active one. */
+  /** Returns whether the session is active or, given a user ID, whether the user has an active session. */
   isLoggedIn(selector: Selector): boolean {
     return this.#activeSessions(selector).length > 0;
   }

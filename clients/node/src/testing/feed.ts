@@ -9,7 +9,7 @@ import type { SessionRecord } from "./store.js";
 const KID = "stand-in";
 const JWT_TTL_SECONDS = 300;
 
-/** The default policy of a cluster. */
+/** Matches a real cluster's default policy. */
 const ASSURANCE_LEVELS = {
   aal3: [["hwk", "pin"], ["hwk", "user"], ["pwd", "hwk"]],
   aal2: [["mfa"], ["pwd", "otp"], ["pwd", "sms"], ["pwd", "swk"], ["swk", "pin"], ["swk", "user"]],
@@ -27,7 +27,7 @@ export class Feed {
     return this.#isAvailable;
   }
 
-  /** The audience of a session whose start names none: each application of the test accepts it. */
+  /** The default audience for new sessions, which every verifier in the test accepts. */
   get audience(): string[] {
     const audiences = new Set([...this.#verifiers].map(({ audience }) => audience));
     return audiences.size > 0 ? [...audiences] : [process.env.CURFEW_AUDIENCE ?? "curfew"];
@@ -76,7 +76,7 @@ export class Feed {
     return `${signingInput}.${this.#signature(signingInput)}`;
   }
 
-  /** Ed25519 gives the same signature each time. */
+  /** Ed25519 is deterministic, so comparing signatures is sufficient. */
   hasSigned(jwt: string): boolean {
     const end = jwt.lastIndexOf(".");
     return jwt.slice(end + 1) === this.#signature(jwt.slice(0, end));
@@ -86,7 +86,7 @@ export class Feed {
     return sign(null, Buffer.from(signingInput), this.#keyPair.privateKey).toString("base64url");
   }
 
-  /** The lease has no end. A verifier that waits for keys is stale all the same. */
+  /** Grants an infinite lease. An outage is simulated with a pending key fetch, which makes the verifier stale. */
   #syncAvailability({ core, onChange }: VerifierHandle): void {
     const now = core.clock.read();
     core.renew({ asOfUs: now.bootUs, untilUs: Infinity, jumps: now.jumps, maxStalenessMs: 0 }, now);

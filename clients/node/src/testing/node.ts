@@ -1,4 +1,4 @@
-/** Real nodes for tests, each on free ports and in a temporary folder. */
+/** Runs real nodes for tests, using free ports and temporary directories. */
 import type { ChildProcess } from "node:child_process";
 import type { AddressInfo } from "node:net";
 import { http, randomBytes, sleep } from "../builtins.js";
@@ -10,7 +10,10 @@ const START_TIMEOUT_MS = 60_000;
 const START_ATTEMPTS = 3;
 const LOG_TAIL_LENGTH = 3000;
 
-/** Each line on standard input is the id of the node's process, or empty. The input ends at `stop`, or when the test's process dies. */
+/**
+ * Kills the node and deletes its data when stdin closes, even if the test process crashed. Each input line is the
+ * node's current PID, or empty if the node has exited.
+ */
 const WATCHDOG = `
 while read -r line; do node=$line; done
 [ -z "$node" ] || kill -KILL "$node"
@@ -98,7 +101,7 @@ export class RunningNode {
     this.#process.kill(name as NodeJS.Signals);
   }
 
-  /** Kills the node, and keeps its data. */
+  /** Kills the node but keeps its data. */
   async kill(): Promise<void> {
     const child = this.#process;
     if (child === null) return;
@@ -107,13 +110,13 @@ export class RunningNode {
     this.#process = null;
   }
 
-  /** Starts the node again with its data and its ports, and waits until it is ready. */
+  /** Restarts the node with the same data and ports, and waits until it is ready. */
   async restart(): Promise<void> {
     await this.kill();
     if (this.#isStopped) throw new Error("the node was stopped, and its data was deleted; start a new one");
     const child = this.#spawn();
     const deadline = performance.now() + START_TIMEOUT_MS;
-    // The node of another test may have taken the port. It does not know this key.
+    // The authenticated request fails if another test's node has taken the port.
     while (!((await this.#respondsOk("/readyz")) && (await this.#respondsOk("/admin/v1/policy")))) {
       if (hasExited(child)) throw this.#startupError(`exited with status ${child.exitCode ?? child.signalCode ?? ""}`);
       if (performance.now() > deadline) throw this.#startupError(`is not ready after ${START_TIMEOUT_MS / 1000} s`);
@@ -121,7 +124,7 @@ export class RunningNode {
     }
   }
 
-  /** Kills the node, and deletes its data. */
+  /** Kills the node and deletes its data. */
   async stop(): Promise<void> {
     if (!this.#isStopped) globalState.realNodes = (globalState.realNodes ?? 1) - 1;
     this.#isStopped = true;
@@ -143,7 +146,7 @@ export class RunningNode {
     return (this.#process = child);
   }
 
-  /** Without `fetch`, which tests often replace. */
+  /** Avoids `fetch`, which tests often mock. */
   #respondsOk(route: string): Promise<boolean> {
     return new Promise((resolve) => {
       const options = { agent: false, timeout: 5000, headers: { authorization: `Bearer ${this.apiKey}` } };
@@ -197,7 +200,7 @@ async function nodesOnFreePorts(count: number, binary: string, { redis = false, 
   });
 }
 
-/** @internal Ports on which nothing listens at this moment. */
+/** @internal Returns ports that are currently unused. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers = Array.from({ length: count }, () => createServer());
   await Promise.all(servers.map((server) => new Promise<void>((resolve, reject) => server.on("error", reject).listen(0, "127.0.0.1", resolve))));

@@ -3,7 +3,7 @@ import { createRequire, fs, path } from "./builtins.js";
 
 const PLATFORM_PACKAGE = `curfew-server-${process.platform}-${process.arch}`;
 
-/** The path of `curfew`: from the option, `CURFEW_BIN`, the package `curfew-server`, or `PATH`. */
+/** Locates `curfew` by checking the option, `CURFEW_BIN`, the `curfew-server` package, and `PATH`, in that order. */
 export function findBinary(option: string | undefined): string {
   if (process.platform === "win32") throw new SettingsError("a node does not run on Windows; run the tests in WSL");
   const configured = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
@@ -16,7 +16,7 @@ export function findBinary(option: string | undefined): string {
   );
 }
 
-/** A project that installs from a file has only the package of its platform. */
+/** A project that installs from a tarball has only the platform-specific package. */
 function fromPackage(): string | undefined {
   const load = createRequire(path.resolve("package.json"));
   for (const name of [PLATFORM_PACKAGE, "curfew-server"]) {

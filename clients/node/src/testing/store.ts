@@ -10,7 +10,7 @@ import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
-/** Longer than a JWT lives. */
+/** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
 const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation"];
@@ -22,22 +22,23 @@ export interface SessionRecord {
   /** Never revealed if the session rotates. */
   token: string;
   rotation: Rotation | null;
-  /** The log indexes of the start, and of the last change at once. */
+  /** The log index at which the session started. */
   readonly rev: number;
+  /** The log index of the last change that was applied immediately. */
   changeIndex: number;
 }
 
 export class Store {
   readonly #feed: Feed;
   readonly #sessions = new Map<string, SessionRecord>();
-  /** Counts the writes, as the log of a cluster does. */
+  /** The simulated log index. */
   index = 0;
 
   constructor(feed: Feed) {
     this.#feed = feed;
   }
 
-  /** With those that have ended, oldest first. */
+  /** Returns all sessions, including ended ones, oldest first. */
   all(): SessionRecord[] {
     const all = [...this.#sessions.values()];
     for (const { session } of all) {
@@ -55,7 +56,7 @@ export class Store {
     return this.all().find(({ session, token, rotation }) => session.session_id === id || token === session_token || rotation?.owns(session_token));
   }
 
-  /** The active session of a credential. Throws what a node answers. */
+  /** Returns the credential's active session, or throws the error that a node would return. */
   require(credential: Omit<ActorRequest, "reason">): SessionRecord {
     if (isRefreshToken(credential.session_token)) throw apiError(401, "token_invalid", "a refresh token is not a session token");
     return this.#requireActive(credential);
@@ -157,7 +158,7 @@ function checkClaims(claims: JsonObject | null | undefined): JsonObject | null |
   return claims;
 }
 
-/** RFC 7396. */
+/** Applies a JSON Merge Patch (RFC 7396). */
 function mergePatch(target: JsonObject, patch: JsonObject | null | undefined): JsonObject {
   const isObject = (value: unknown): value is JsonObject => typeof value === "object" && value !== null && !Array.isArray(value);
   const merged = new Map(Object.entries(target));

@@ -1,58 +1,46 @@
 /**
- * The clocks of a verifier. No other module of the verifier reads a clock.
+ * The verifier's only source of time.
  *
  * Node.js has no cheap way to read the boot clock, which keeps counting while a machine is suspended. On Linux,
- * `performance.now()` stops during a suspend, so the suspend appears as a jump: the wall clock advances further than
- * the monotonic clock, which invalidates the lease. {@link SystemClock.suspendedMs} also detects a suspend when the wall
- * clock was set back by the same amount.
+ * `performance.now()` stops during a suspend, so the wall clock appears to jump forward, which invalidates the lease.
+ * {@link SystemClock.suspendedMs} detects a suspend even if the wall clock was set back by the same amount.
  */
 import { readFileSync, uptime } from "../builtins.js";
 
 /**
- * The wall clock has jumped if it advances this much further than the other clock, in microseconds. A step back by as
- * much is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+ * A forward step of the wall clock by this much is a jump. So is a backward step if the wall clock was ahead of cluster
+ * time, because resuming from a pause may correct the clock.
  */
 const JUMP_THRESHOLD_US = 100_000;
-/**
- * A difference between the clocks that changes by less is not stored, in microseconds. The wall clock counts in
- * milliseconds.
- */
+/** Smaller offset changes are ignored, because the wall clock has only millisecond resolution. */
 const OFFSET_TOLERANCE_US = 5_000;
-/** The largest gap between the readings before and after the wall clock was read, in microseconds. */
+/** Maximum gap between the two monotonic readings that bracket a wall clock reading. */
 const MAX_READ_GAP_US = 1_000;
 const READ_ATTEMPTS = 4;
-/** How often to look for a sleep that the wall clock does not show, in microseconds. */
 const SUSPEND_CHECK_INTERVAL_US = 100_000;
 
-/** The uptime counts in hundredths of a second. */
 const UPTIME_RESOLUTION_MS = 10;
 
-/** The source of time. */
 export interface Clock {
-  /** Microseconds since some moment. Never goes back. */
+  /** Monotonic time since an arbitrary origin. */
   bootUs(): number;
-  /** The wall clock, in milliseconds since the Unix epoch. */
+  /** Time since the Unix epoch. */
   wallMs(): number;
-  /**
-   * How long the machine has slept, as far as `bootUs` does not count it: milliseconds since some moment, at least and at
-   * most.
-   */
+  /** Returns bounds on the total suspended time that `bootUs` excludes. The origin is arbitrary. */
   suspendedMs(): readonly [minMs: number, maxMs: number];
 }
 
-/** A reading of both clocks at one moment. */
 export interface ClockReading {
   readonly bootUs: number;
   readonly wallMs: number;
-  /** How many jumps the readings have seen so far. What was known before the last jump is void. */
+  /** The number of clock jumps so far. Each jump invalidates earlier leases and anchors. */
   readonly jumps: number;
 }
 
-// Bound at once, so that a test with fake timers does not change the clocks of a verifier.
+// Bound at import time, so that fake timers in tests don't affect the verifier.
 const monotonicMs = performance.now.bind(performance);
 const wallMs = Date.now.bind(Date);
 
-/** The clocks of the operating system. */
 export class SystemClock implements Clock {
   readonly #skipSuspendCheck = process.platform !== "linux" || !hasUptime();
 
@@ -65,8 +53,8 @@ export class SystemClock implements Clock {
   }
 
   /**
-   * `os.uptime()` counts sleep on Linux. It reads a file, which takes microseconds, so it is not called for each JWT. The
-   * process may have to wait before or after it, so the result is a span.
+   * On Linux, `os.uptime()` includes suspended time. It reads a file, so it is too slow to call for every JWT. The
+   * result is a range because the process may be preempted between readings.
    */
   suspendedMs(): readonly [minMs: number, maxMs: number] {
     if (this.#skipSuspendCheck) return [0, 0];
@@ -85,17 +73,14 @@ function hasUptime(): boolean {
   }
 }
 
-/** Reads the clocks, and counts the jumps. */
+/** Reads the monotonic and wall clocks, and detects jumps. */
 export class ClockMonitor {
   readonly #clock: Clock;
-  /** The wall clock minus the other one, in microseconds, when this last changed. */
+  /** Wall time minus monotonic time. */
   #wallOffsetUs = Number.NaN;
-  /**
-   * Cluster time minus the other clock, in microseconds. Until a node reports a time, every wall clock counts as ahead
-   * of it.
-   */
+  /** Cluster time minus monotonic time. Until a node reports its time, the wall clock is assumed to be ahead. */
   #clusterOffsetUs = Number.NEGATIVE_INFINITY;
-  /** The machine had slept for at most this long when that was last looked up, in milliseconds. */
+  /** Upper bound on the suspended time as of the last check. */
   #suspendedMaxMs = Infinity;
   #lastSuspendCheckUs = Number.NEGATIVE_INFINITY;
   #jumps = 0;
@@ -104,7 +89,6 @@ export class ClockMonitor {
     this.#clock = clock;
   }
 
-  /** Reads both clocks. */
   read(): ClockReading {
     let bootUs = this.#clock.bootUs();
     let wallMs = this.#clock.wallMs();
@@ -116,12 +100,11 @@ export class ClockMonitor {
     return { bootUs, wallMs, jumps: this.#jumps };
   }
 
-  /** Stores the cluster time at a reading. */
   setClusterTime(nowMs: number, at: ClockReading): void {
     this.#clusterOffsetUs = nowMs * 1000 - at.bootUs;
   }
 
-  /** The process may have been stopped between two readings. Then they do not belong together. */
+  /** Retries if the process was preempted between reading the two clocks. */
   #readConsistently(): [bootUs: number, wallMs: number] {
     let before = this.#clock.bootUs();
     for (let attempt = 1; ; attempt++) {
@@ -139,7 +122,7 @@ export class ClockMonitor {
     this.#wallOffsetUs = offsetUs;
   }
 
-  /** The least bound is kept, so that short sleeps add up to a jump. */
+  /** Keeps the lowest upper bound, so that short suspends add up to a jump. */
   #detectSuspend(bootUs: number): void {
     const [minMs, maxMs] = this.#clock.suspendedMs();
     const wasSuspended = minMs - this.#suspendedMaxMs > JUMP_THRESHOLD_US / 1000 - UPTIME_RESOLUTION_MS;

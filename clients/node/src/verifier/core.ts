@@ -15,17 +15,13 @@ import { RevocationStore, type RevocationReason, type Revocation } from "./memor
 import { GenerationalCache } from "./tokens/seen.js";
 import { verifiedSession, type VerifiedSession } from "./session.js";
 
-/**
- * Cluster time may go back by this much while the lease stays valid, in milliseconds. Nodes keep revocations for
- * longer.
- */
+/** If cluster time moves back further than this, the lease is dropped. Nodes retain revocations beyond this margin. */
 const MAX_TIME_REGRESSION_MS = 10_000;
-/** A reported time that is further behind was set back, and is not only late, in milliseconds. */
+/** A reported time that lags by more than this indicates a clock reset rather than a delayed message. */
 const CLOCK_RESET_THRESHOLD_MS = 60_000;
-/** After this long without freshness, callers should wait longer before they ask again, in microseconds. */
+/** After the verifier has been stale for this long, it suggests a longer retry delay. */
 const LONG_STALE_US = 10_000_000;
 
-/** What a verifier expects of each JWT. */
 export interface ValidationOptions {
   /** If empty, the verifier accepts the issuer that a node reports. */
   readonly issuers: readonly string[];
@@ -38,7 +34,7 @@ interface CachedJwt {
   readonly session: VerifiedSession;
   readonly kid: string;
   readonly key: PublicKey;
-  /** The value of `Memory.news` at the last lookup that found nothing. */
+  /** The revocation store's version when this JWT was last found not to be revoked. */
   checkedVersion: number;
 }
 
@@ -47,14 +43,14 @@ export class Core {
   readonly revocations: RevocationStore;
   readonly keyFetch = new KeyFetchState();
   readonly #options: ValidationOptions;
-  /** The issuers that are accepted. While a cluster changes its issuer, there are two. */
+  /** The accepted issuers. After an issuer change, this includes the previous one. */
   #issuers: readonly string[];
   #keys: Keys = new Map();
   readonly #cache = new GenerationalCache<CachedJwt>();
   #lease: Lease | null = null;
-  /** The last time that a node reported, and our clock at its receipt. */
+  /** The last cluster time that a node reported, and the monotonic time when it arrived. */
   #clusterTime = { nowMs: 0, bootUs: 0 };
-  /** Cluster time may have been set back, so the next reported time counts, whatever it is. */
+  /** If set, the next reported cluster time is accepted even if it moves backward. */
   #expectsTimeReset = false;
 
   constructor(options: ValidationOptions, clock: Clock, revocations = new RevocationStore()) {
@@ -64,7 +60,7 @@ export class Core {
     this.clock = new ClockMonitor(clock);
   }
 
-  /** The last lease, even if it has ended. */
+  /** The most recent lease, which may have expired. */
   get lease(): Lease | null {
     return this.#lease;
   }
@@ -73,7 +69,7 @@ export class Core {
     return this.#keys.size > 0;
   }
 
-  /** Whether JWTs of the cluster are accepted now. */
+  /** Whether the verifier can currently accept JWTs. */
   get isReady(): boolean {
     return isLeaseValid(this.#lease, this.clock.read()) && this.hasKeys && this.#issuers.length > 0;
   }
@@ -96,8 +92,8 @@ export class Core {
   }
 
   /**
-   * Throws {@link Refused} if what is known refuses a JWT. Only a node can accept it then. An unknown key or issuer is left to
-   * that node too, which checks both: a process that has just started knows neither.
+   * Runs the checks that need no lease, and throws {@link Refused} if one fails. The caller must still ask a node,
+   * which also checks the key and issuer in case this process hasn't fetched them yet.
    */
   checkWithoutLease(jwt: string): Claims {
     try {
@@ -107,7 +103,7 @@ export class Core {
       if (key !== undefined) checkSignature(parsed, key);
       const issuers = this.#issuers.length > 0 ? this.#issuers : [String(parseStrictObject(parsed.payload, CLAIMS_DEPTH_MAX)?.fields.iss)];
       const claims = readClaims(parsed.payload, issuers, this.#options.audience);
-      // Without a lease, cluster time may be unknown. With a slow wall clock, a new JWT would seem to be from the future.
+      // Skip the `iat` check: cluster time may be unknown, and a slow wall clock would make a new JWT appear future-dated.
       if (this.hasExpired({ claims })) throw new Refused("token_expired", "the JWT has expired");
       const reason = this.revocations.revocationReason(claims);
       if (reason !== null) throw new Refused(reason, REVOCATION_MESSAGES[reason]);
@@ -117,12 +113,12 @@ export class Core {
     }
   }
 
-  /** Before a node has told the issuer, any may be the right one. */
+  /** Returns `true` for every issuer until the real one is known. */
   mayBeIssuer(issuer: string): boolean {
     return this.#issuers.length === 0 || this.#issuers.includes(issuer);
   }
 
-  /** Whether the result of the earlier signature check still counts. */
+  /** Whether the cached JWT's signing key and issuer are still trusted. */
   #isCurrent(cached: CachedJwt): boolean {
     const isWithdrawn = cached.checkedVersion !== this.revocations.version && this.revocations.isWithdrawn(cached.kid);
     return !isWithdrawn && this.#keys.get(cached.kid) === cached.key && this.#issuers.includes(cached.session.claims.iss);
@@ -148,18 +144,18 @@ export class Core {
     if (nowMs >= claims.exp * 1000 + leewayMs) throw new Refused("token_expired", "the JWT has expired");
   }
 
-  /** Whether a JWT has expired. Its revocation may be deleted then. */
+  /** Once a JWT has expired, its revocation may no longer be stored. */
   hasExpired({ claims }: Pick<VerifiedSession, "claims">): boolean {
     return this.nowMs() >= claims.exp * 1000 + this.#options.leewayMs;
   }
 
-  /** The time by which the age of a login is judged. A fresh verifier knows it better than the wall clock does. */
+  /** Used to compute a login's age. While the lease is valid, cluster time is more reliable than the wall clock. */
   estimatedClusterTimeMs(): number {
     const now = this.clock.read();
     return isLeaseValid(this.#lease, now) && this.#clusterTime.nowMs > 0 ? this.#clusterMs(now) : this.#timeMs(now);
   }
 
-  /** The time by which JWTs are judged. A slow wall clock does not make it earlier. */
+  /** Returns the time used to validate JWTs: the later of wall time and cluster time. */
   nowMs(): number {
     return this.#timeMs(this.clock.read());
   }
@@ -177,18 +173,17 @@ export class Core {
     return new Refused("verifier_stale", `${reason}; try again`, isLongOutage ? 5 : 1);
   }
 
-  /** The later of the wall clock and cluster time. */
   #timeMs(now: ClockReading): number {
     return Math.max(now.wallMs, this.#clusterMs(now));
   }
 
-  /** The least that cluster time can be: our clock may run fast. */
+  /** Returns a lower bound on cluster time, because the local clock may run fast. */
   #clusterMs(now: ClockReading): number {
     const elapsedUs = now.bootUs - this.#clusterTime.bootUs;
     return this.#clusterTime.nowMs + Math.floor((elapsedUs - maxDrift(elapsedUs)) / 1000);
   }
 
-  /** Stores the cluster time that a node reported. Call this before the lease of the same message. */
+  /** Must be called before renewing the lease from the same message. */
   observeClusterTime(nowMs: number, received: ClockReading): void {
     const regressionMs = this.#clusterMs(received) - nowMs;
     const isDelayed = regressionMs >= 0 && regressionMs <= CLOCK_RESET_THRESHOLD_MS && !this.#expectsTimeReset;
@@ -196,16 +191,16 @@ export class Core {
     if (isDelayed) return;
     this.#clusterTime = { nowMs, bootUs: received.bootUs };
     this.clock.setClusterTime(nowMs, received);
-    // JWTs that had expired may be valid again, while their revocations are deleted.
+    // Expired JWTs may now be valid again, but their revocations may have been deleted.
     if (regressionMs > MAX_TIME_REGRESSION_MS) this.#lease = null;
   }
 
-  /** Cluster time may have been set back. Until a node reports it, the old time stays in force. */
+  /** Called when cluster time may have been set back. The old time applies until a node reports a new one. */
   allowTimeReset(): void {
     this.#expectsTimeReset = true;
   }
 
-  /** Stores revocations. Returns `false` if there was no room for all: then do not renew the lease. */
+  /** Returns `false` if the store is full, in which case the lease must not be renewed. */
   addRevocations(revocations: readonly Revocation[], received: ClockReading): boolean {
     const overflow = revocations.filter((revocation) => !this.revocations.add(revocation, received));
     if (overflow.length === 0) return true;
@@ -213,19 +208,19 @@ export class Core {
     return overflow.filter((revocation) => !this.revocations.add(revocation, received)).length === 0;
   }
 
-  /** Renews the lease. Call this only after all revocations that it covers are stored. */
+  /** Call this only after every revocation that the lease covers is stored. */
   renew(lease: Lease, now: ClockReading): void {
     this.#lease = longerLease(this.#lease, lease);
     this.sweep(now);
   }
 
-  /** Deletes some of the revocations that no JWT needs any more. */
+  /** Deletes a batch of expired revocations. */
   sweep(now: ClockReading, count?: number): void {
     const graceMs = this.#options.leewayMs + (this.#lease?.maxStalenessMs ?? 0);
     this.revocations.sweep(now, graceMs, (kid) => this.#keys.has(kid), count);
   }
 
-  /** Stores the keys of the cluster. A key that has not changed keeps its JWTs verified. */
+  /** Reuses unchanged key objects, so that their cached JWTs remain valid. */
   setKeys(keys: Keys): void {
     const reuseIfEqual = (kid: string, key: PublicKey): PublicKey => {
       const existing = this.#keys.get(kid);
@@ -235,13 +230,13 @@ export class Core {
     this.keyFetch.completeFetch();
   }
 
-  /** Stores the issuer that a node told. The one before stays accepted, because its JWTs live on. */
+  /** The previous issuer remains accepted, because its JWTs may not have expired. */
   setIssuer(issuer: string): void {
     if (this.#options.issuers.length > 0 || this.#issuers[0] === issuer) return;
     this.#issuers = [issuer, ...this.#issuers.slice(0, 1)];
   }
 
-  /** Deletes everything, because it belongs to another cluster. */
+  /** Discards the cluster's state when the cluster changes or the verifier closes. */
   clear(): void {
     this.#lease = null;
     this.#clusterTime = { nowMs: 0, bootUs: 0 };

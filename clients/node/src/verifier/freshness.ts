@@ -7,18 +7,18 @@
  */
 import type { ClockReading } from "./clock.js";
 
-/** Two clocks drift apart by at most one microsecond in this many. */
+/** Clocks are assumed to drift apart by at most 0.1%. */
 const DRIFT_DIVISOR = 1000;
-/** The largest age of an anchor, in microseconds. The deduction for drift grows with the age. */
+/** Anchors expire because their drift allowance grows with age. */
 const ANCHOR_TTL_US = 120_000_000;
 const ANCHORS_MAX = 16;
 
-/** What drift can make of a span of our clock, rounded up. */
+/** Returns the maximum clock drift over a duration, in the same unit. */
 export function maxDrift(duration: number): number {
   return Math.ceil(duration / DRIFT_DIVISOR);
 }
 
-/** What a heartbeat or a `hello` says about the freshness of its node. */
+/** The freshness fields of a `heartbeat` or `hello` event. */
 export interface Heartbeat {
   readonly boot: string;
   readonly t_ms: number;
@@ -27,47 +27,45 @@ export interface Heartbeat {
   readonly fresh: boolean;
 }
 
-/** The right to accept JWTs until a fixed moment of our clock. */
+/** Permission to accept JWTs until a deadline on the local monotonic clock. */
 export interface Lease {
-  /** Every revocation that was acknowledged before this moment is known, in microseconds. */
+  /** The verifier has received every revocation that was acknowledged before this time. */
   readonly asOfUs: number;
   readonly untilUs: number;
-  /** The number of jumps when the lease was gained. */
+  /** The clock's jump count when the lease was granted. */
   readonly jumps: number;
   readonly maxStalenessMs: number;
 }
 
-/** Whether a lease is valid at a reading of the clocks. */
 export function isLeaseValid(lease: Lease | null, now: ClockReading): boolean {
   return lease?.jumps === now.jumps && now.bootUs < lease.untilUs;
 }
 
-/** The lease that lasts longer. One from before a jump always loses. */
+/** A lease from before a clock jump is always replaced. */
 export function longerLease(current: Lease | null, candidate: Lease): Lease {
   return current?.jumps === candidate.jumps && current.untilUs >= candidate.untilUs ? current : candidate;
 }
 
-/** A moment that ties the clock of a node to ours. */
+/** Relates a node's clock to the local clock through one request and its response. */
 interface Anchor {
-  /** When we sent the request. */
   readonly sentAt: ClockReading;
   readonly boot: string;
-  /** The clock of the node in its response, in milliseconds. */
+  /** The node's clock reading in the response. */
   readonly t_ms: number;
 }
 
-/** The anchors of the last two minutes. */
+/** A bounded set of recent anchors. */
 export class Anchors {
   #anchors: Anchor[] = [];
 
-  /** Stores an anchor: a response that echoed the nonce of a request sent at `asked`. */
+  /** Call this only for a response that echoed its request's nonce. */
   add(sentAt: ClockReading, boot: string, t_ms: number): void {
     this.#anchors = this.#anchors.filter((anchor) => isAnchorValid(anchor, sentAt));
     if (this.#anchors.length >= ANCHORS_MAX) this.#anchors.splice(this.#evictionIndex(), 1);
     this.#anchors.push({ sentAt, boot, t_ms });
   }
 
-  /** The anchor whose neighbours lie closest together; never the oldest, which a delayed stream needs. */
+  /** Selects the anchor whose neighbors are closest together. The oldest is kept because a delayed stream needs it. */
   #evictionIndex(): number {
     const sentAtUs = (index: number): number => this.#anchors[index]?.sentAt.bootUs ?? 0;
     let best = 1;
@@ -77,11 +75,11 @@ export class Anchors {
     return best;
   }
 
-  /** The lease that a heartbeat gives by the best anchor, or `null`. */
+  /** Returns the longest lease that any anchor supports for this heartbeat, or `null`. */
   computeLease(heartbeat: Heartbeat, now: ClockReading): Lease | null {
     const nodeAsOfMs = heartbeat.t_ms - heartbeat.staleness_ms;
     if (!heartbeat.fresh || nodeAsOfMs < 0) return null;
-    // An anchor from after the heartbeat proves nothing about it: the machine of the node may have been paused between.
+    // Ignore anchors newer than the heartbeat, because the node's machine may have been paused in between.
     const usable = this.#anchors.filter((anchor) => anchor.boot === heartbeat.boot && anchor.t_ms <= heartbeat.t_ms && isAnchorValid(anchor, now));
     const best = Math.max(...usable.map((anchor) => toLocalTimeUs(anchor, nodeAsOfMs)));
     if (best < 0) return null;
@@ -95,7 +93,7 @@ function isAnchorValid(anchor: Anchor, now: ClockReading): boolean {
   return anchor.sentAt.jumps === now.jumps && now.bootUs - anchor.sentAt.bootUs <= ANCHOR_TTL_US;
 }
 
-/** The moment of our clock up to which the node knew everything. */
+/** Converts a node's timestamp to the earliest local time that it could correspond to. */
 function toLocalTimeUs(anchor: Anchor, nodeAsOfMs: number): number {
   const elapsedUs = (nodeAsOfMs - anchor.t_ms) * 1000;
   return anchor.sentAt.bootUs + elapsedUs - maxDrift(Math.abs(elapsedUs));

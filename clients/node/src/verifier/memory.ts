@@ -1,19 +1,18 @@
 /**
  * Stores each revocation for as long as a JWT that it covers can be valid.
  *
- * The memory is bounded. When it is full, the caller must stop renewing the lease, so that a verifier with incomplete
- * state accepts no JWTs.
+ * When the store is full, the caller must stop renewing the lease, so that a verifier with incomplete state accepts no
+ * JWTs.
  */
 import type { ClockReading } from "./clock.js";
 import { maxDrift } from "./freshness.js";
 import type { Claims } from "./tokens/jwt.js";
 
-/** More than the 2,000,000 that a node keeps, because a verifier keeps each a little longer. */
+/** Exceeds a node's limit of 2,000,000, because a verifier retains revocations slightly longer. */
 const REVOCATIONS_MAX = 3_000_000;
-/** How many revocations one sweep looks at, so that it takes less than a millisecond. */
+/** Keeps each sweep under a millisecond. */
 const SWEEP_BATCH_SIZE = 2_000;
 
-/** A revocation from the feed. */
 export type Revocation = { readonly retentionMs: number } & (
   | { readonly scope: "session"; readonly sessionId: string }
   | { readonly scope: "user"; readonly userId: string; readonly revBelow: number; readonly except: string | null }
@@ -22,26 +21,23 @@ export type Revocation = { readonly retentionMs: number } & (
   | { readonly scope: "change"; readonly sessionId: string; readonly index: number }
 );
 
-/** Why a JWT is no longer accepted. */
 export type RevocationReason = "session_revoked" | "session_changed";
 
 interface ExpiringEntry {
-  /** When to forget the entry: our clock, in microseconds. */
+  /** The expiration time on the monotonic clock. */
   untilUs: number;
 }
 
-/** An entry, and where it is. */
 type EntryLocation = readonly [entries: Map<string, ExpiringEntry>, key: string, entry: ExpiringEntry];
 
-/** The highest cutoff of a user: it ends every session below it but one. */
+/** Revokes all of a user's sessions that started before `revBelow`, other than `except`. */
 interface Cutoff extends ExpiringEntry {
   revBelow: number;
   except: string | null;
-  /** If the excepted session began below this index, it has ended too. */
+  /** The `except` session is also revoked if it started before this index. */
   floor: number;
 }
 
-/** The stored revocations. */
 export class RevocationStore {
   readonly #capacity: number;
   readonly #sessions = new Map<string, ExpiringEntry>();
@@ -57,12 +53,12 @@ export class RevocationStore {
     this.#capacity = capacity;
   }
 
-  /** How many revocations are stored. Those of one session, user or key count as one. */
+  /** The number of entries. Revocations for the same session, user, or key share one entry. */
   get size(): number {
     return this.#sessions.size + this.#changes.size + this.#users.size + this.#all.size + this.#kids.size;
   }
 
-  /** Stores a revocation that was received at `now`. Returns `false` if there is no room for it. */
+  /** Returns `false` if the store is full. */
   add(revocation: Revocation, now: ClockReading): boolean {
     const retentionUs = revocation.retentionMs * 1000;
     const untilUs = now.bootUs + retentionUs + maxDrift(retentionUs);
@@ -92,12 +88,12 @@ export class RevocationStore {
     return true;
   }
 
-  /** Whether a key was withdrawn. Nothing that it signed can be trusted. */
+  /** No JWT signed by a withdrawn key can be trusted. */
   isWithdrawn(kid: string): boolean {
     return this.#kids.has(kid);
   }
 
-  /** What has ended a JWT with these claims, or `null`. */
+  /** Returns `null` if no stored revocation applies to these claims. */
   revocationReason(claims: Claims): RevocationReason | null {
     if (this.#sessions.has(claims.sid) || claims.rev < (this.#all.get("all")?.below ?? 0)) return "session_revoked";
     const cutoff = this.#users.get(claims.sub);
@@ -107,9 +103,8 @@ export class RevocationStore {
   }
 
   /**
-   * Examines the next `count` revocations and deletes those that expired at least `beyondMs` ago. A withdrawn key is
-   * retained while the cluster publishes it, because an attacker who has the key can sign JWTs with any expiration
-   * time.
+   * Scans the next `count` entries and deletes those that expired at least `graceMs` ago. A withdrawn key is retained
+   * while the cluster publishes it, because an attacker who has the key can sign JWTs with any expiration time.
    */
   sweep(now: ClockReading, graceMs: number, isPublished: (kid: string) => boolean, count = SWEEP_BATCH_SIZE): void {
     const cutoffUs = now.bootUs - graceMs * 1000;
@@ -132,7 +127,6 @@ export class RevocationStore {
     }
   }
 
-  /** Deletes everything, because it belongs to another cluster. */
   clear(): void {
     for (const entries of [this.#sessions, this.#changes, this.#users, this.#all, this.#kids]) entries.clear();
     this.version++;

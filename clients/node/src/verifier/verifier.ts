@@ -12,7 +12,6 @@ import { Watches, type WatchEndedCode } from "./watches.js";
 
 export type { VerifiedSession };
 
-/** The state of a verifier. */
 export interface VerifierStatus {
   /** Whether the verifier currently accepts JWTs. If not, it rejects them all as `verifier_stale`. */
   readonly fresh: boolean;
@@ -47,7 +46,7 @@ export class Verifier {
   #lastError: Error | null = null;
   #hasWarned = false;
 
-  /** Throws if a setting is wrong, or if there is no API key. The key needs the scope `revocations:read`. */
+  /** Throws if a setting is invalid or the API key is missing. The key needs the `revocations:read` scope. */
   constructor(settings: Settings = {}) {
     const resolved = resolveSettings(settings);
     const { issuers, audience, leewaySeconds, timeoutMs, nodes } = resolved;
@@ -82,12 +81,11 @@ export class Verifier {
     void this.#keyRefresher.run(signal);
   }
 
-  /** @internal The web part asks a node while the verifier is stale. */
+  /** @internal Lets the web integrations fall back to a node while the verifier is stale. */
   get core(): Core {
     return this.#core;
   }
 
-  /** The current status. */
   get status(): VerifierStatus {
     return { fresh: this.#core.isReady, node: this.#follower.currentNode?.origin ?? null, problem: this.#lastError?.message ?? null };
   }
@@ -153,7 +151,7 @@ export class Verifier {
     for (const checkReady of this.#readyWaiters) checkReady();
   }
 
-  /** An application may never call `ready`. Without the warning, it would not learn why no revocation arrives. */
+  /** Without this warning, an application that never calls `ready` wouldn't see the error. */
   #warnIfApiKeyRejected(): void {
     if (this.#hasWarned || !(this.#lastError instanceof ApiKeyRejected) || !this.#follower.nodes.isApiKeyRejected) return;
     this.#hasWarned = true;

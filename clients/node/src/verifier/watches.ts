@@ -22,7 +22,6 @@ interface Watch {
   readonly callback: (code: WatchEndedCode) => void;
 }
 
-/** What watches need to know of the verifier. */
 export interface VerifierState {
   readonly revocations: RevocationStore;
   hasExpired(session: VerifiedSession): boolean;
@@ -39,7 +38,7 @@ export class Watches implements FeedListener {
     this.#core = core;
   }
 
-  /** Adds a watch, and returns what removes it. */
+  /** Returns a function that cancels the watch. */
   add(session: VerifiedSession, callback: (code: WatchEndedCode) => void): () => void {
     const watch: Watch = { session, callback };
     const isFull = this.#isClosed || this.#watches.size >= WATCHES_MAX;
@@ -66,7 +65,7 @@ export class Watches implements FeedListener {
     return revocation.scope === "change" ? [] : this.#watches;
   }
 
-  /** A revocation that is not in the list was deleted, which happens only after its JWTs have expired. */
+  /** Rechecks every watch, because the list omits revocations whose JWTs have expired. */
   onListComplete(): void {
     for (const watch of this.#watches) this.#check(watch);
   }
@@ -76,13 +75,13 @@ export class Watches implements FeedListener {
     for (const watch of this.#watches) this.#end(watch, "session_revoked");
   }
 
-  /** Forgets all watches without a call. */
+  /** Removes all watches without invoking their callbacks. */
   close(): void {
     this.#isClosed = true;
     for (const watch of this.#watches) this.#remove(watch);
   }
 
-  /** Looks for what has ended a session before this moment. */
+  /** Ends the watch if its JWT is already revoked or expired, or its key was withdrawn. */
   #check(watch: Watch): void {
     const { revocations } = this.#core;
     if (revocations.revocationReason(watch.session.claims) === "session_revoked") this.#end(watch, "session_revoked");
@@ -90,7 +89,7 @@ export class Watches implements FeedListener {
     else if (this.#core.hasExpired(watch.session)) this.#end(watch, "token_expired");
   }
 
-  /** Calls back later, so that an error in the callback does no harm to the verifier. */
+  /** Defers the callback, so that an exception in it can't interrupt the verifier. */
   #end(watch: Watch, code: WatchEndedCode): void {
     if (!this.#remove(watch)) return;
     queueMicrotask(() => {

@@ -1,5 +1,5 @@
 /**
- * Throws unless `given` is an object with only the fields in `names`. Otherwise `logoutEverywhere("bob")` would log out
+ * Throws unless `options` is an object with only the listed fields. Otherwise `logoutEverywhere("bob")` would log out
  * the caller.
  */
 export function checkOptions(method: string, options: unknown, names: readonly string[]): void {

@@ -7,7 +7,7 @@ import { redirect } from "./guard.js";
 import { isFetchRequest } from "./request.js";
 import type { RequestSession } from "./session.js";
 
-/** The settings of the page with the user's devices. */
+/** Options for the devices page. */
 export interface DevicesOptions {
   /** Where to redirect a browser that isn't logged in, such as `/login`. Default: return 401. */
   loginPage?: string | undefined;
@@ -88,12 +88,12 @@ function renderDevice(device: Device): string {
 ${renderForm(device.session_id, "Log out", ` aria-label="Log out ${name}"`)}</li>`;
 }
 
-/** The form has no fields, so it needs no parser of bodies. */
+/** The form has no fields, so the application needs no body parser. */
 function renderForm(target: string, text: string, attributes = ""): string {
   return `<form method="post" enctype="text/plain" action="?end=${encodeURIComponent(target)}"><button${attributes}>${text}</button></form>`;
 }
 
-/** Without a script, the page does not know the time zone of the browser. */
+/** Uses UTC, because the browser's time zone is unavailable without JavaScript. */
 function renderTime(timestamp: string): string {
   const text = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" }).format(new Date(timestamp));
   return `<time datetime="${escapeHtml(timestamp)}">${text} UTC</time>`;

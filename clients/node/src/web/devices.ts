@@ -4,9 +4,9 @@ import type { WebRequest } from "./request.js";
 /** @hidden Internal. A device on which the user is logged in. */
 export interface Device {
   session_id: string;
-  /** Whether this request comes from it. */
+  /** Whether this device sent the current request. */
   current: boolean;
-  /** Such as `Chrome on macOS`. */
+  /** A description such as `Chrome on macOS`. */
   device: string | null;
   place: string | null;
   ip_address: string | null;
@@ -18,7 +18,7 @@ export interface Device {
 
 const USER_AGENT_LENGTH_MAX = 512;
 
-/** What a login stores about the device with the session. */
+/** Returns the session attributes that describe the device at login. */
 export function deviceAttributes(request: WebRequest): Record<string, string> {
   const userAgent = request.header("user-agent")?.slice(0, USER_AGENT_LENGTH_MAX);
   return {
@@ -33,7 +33,7 @@ export async function listDevices(client: Client, token: string): Promise<Device
   return devices.sort((a, b) => Number(b.current) - Number(a.current));
 }
 
-/** Ends the session of one device, or of all others. Returns the number of sessions that have ended. */
+/** Returns the number of revoked sessions. */
 export async function revokeDevices(client: Client, token: string, selector: { session_id: string } | { others: true }): Promise<number> {
   const response = await client.request<{ revoked: number }>({ method: "POST", path: "/v1/devices/end", bearer: token, body: selector });
   return response.revoked;

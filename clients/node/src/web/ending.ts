@@ -12,7 +12,7 @@ export function fromRefreshToken(refreshToken: string): PresentedCredential {
   return { credential: { kind: "token", value: refreshToken }, isCookie: true, state: "unknown", sessionId: null };
 }
 
-/** Ends each session that may be active, or throws. */
+/** Revokes every presented session that may still be active. */
 export async function revokePresented(services: Services, presented: readonly PresentedCredential[], reason: string): Promise<void> {
   const revoked = new Set<string>();
   for (const entry of presented.filter(({ state }) => state !== "rejected")) {
@@ -59,7 +59,7 @@ export async function revokeRetired({ client }: Services, tokens: readonly strin
   for (const session_token of tokens) await client.revoke({ session_token, reason });
 }
 
-/** Starts a session. The earlier one of the browser ends, but only if the node accepts the new one. */
+/** Starts a session, and revokes the browser's previous session only if that succeeds. */
 export async function replaceSession(services: Services, presented: readonly PresentedCredential[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
   const { client } = services;
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
@@ -69,7 +69,7 @@ export async function replaceSession(services: Services, presented: readonly Pre
   if (first?.credential.kind === "token") {
     const replacing = { ...request, replaces_token: first.credential.value };
     started = await client.start(replacing).catch((error: unknown) => {
-      // A node of an earlier release does not know the member.
+      // Nodes from earlier releases reject `replaces_token`.
       if (error instanceof RequestRefused && error.status === 400) return null;
       throw error;
     });
@@ -78,7 +78,7 @@ export async function replaceSession(services: Services, presented: readonly Pre
   const remaining = started === null ? previous : others;
   started ??= await client.start(request);
   await revokePresented(services, remaining, NEW_LOGIN_REASON);
-  // A request with a dead cookie may still be under way. Its response must not delete the new one.
+  // Prevent in-flight requests that carry the rejected cookie from deleting the new one.
   for (const entry of presented) if (entry.isCookie && entry.state === "rejected") recordRevocation(services, entry, "replaced");
   return started;
 }

@@ -1,37 +1,36 @@
 import { SettingsError } from "../errors.js";
 
-/** A middleware, a router or a route of Express, or a handler of a route. */
+/** An entry in an Express stack: middleware, a router, a route, or a route handler. */
 interface Layer {
   readonly handle: { readonly length: number; toString(): string; readonly stack?: readonly Layer[] };
   readonly route?: { readonly path: unknown; readonly stack: readonly Layer[] };
-  /** Absent for all methods. */
+  /** Absent if the layer matches every method. */
   readonly method?: string;
-  /** Whether a middleware is for all paths: in Express 5, and in Express 4. */
+  /** Whether the layer matches every path. Express 4 uses `regexp.fast_slash` instead. */
   readonly slash?: boolean;
   readonly regexp?: { readonly fast_slash?: boolean };
 }
 
-/** Express 4 has the first member, and throws at the second. */
+/** Check `_router` first, because reading `router` throws in Express 4. */
 export interface ExpressApp {
   readonly _router?: Layer["handle"];
   readonly router?: Layer["handle"];
 }
 
-/** `length` counts no parameter with a default and no rest, and Express also has `req.next`. */
+/** `Function.length` excludes default and rest parameters, and a handler can also use `req.next`. */
 const MAY_CALL_NEXT = /^[^)]*(?:=(?!>)|\.\.\.)|\b(?:next|arguments)\b/;
 
 const guards = new WeakSet<object>();
 let guardCount = 0;
-/** For each application that has passed, the number of guards and layers at that time. */
+/** The number of guards and layers when each application last passed the check. */
 const checked = new WeakMap<ExpressApp, number>();
 
-/** Notes a middleware that `requireLogin` has made. */
 export function registerGuard(guard: object): void {
   guards.add(guard);
   guardCount += 1;
 }
 
-/** Throws if a guard is behind a handler that takes no `next`. Only a new guard or layer repeats a check that has passed. */
+/** Throws if a guard follows a handler that never calls `next`. Success is cached until a guard or layer is added. */
 export function assertGuardsReachable(app: ExpressApp): void {
   const layers = (app._router ?? app.router)?.stack ?? [];
   const count = guardCount + layers.length;

@@ -3,16 +3,16 @@ import { type Answer, reportProblem } from "../problem.js";
 import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
-/** The options of the guards of all frameworks. */
+/** Guard options shared by all frameworks. */
 export interface GuardOptions extends StepUp {
   /** Where to redirect a browser that isn't logged in, such as `/login`. Default: return 401. */
   loginPage?: string | undefined;
 }
 
-/** Returns the response that refuses the request, or `null` if the request may pass. */
+/** Returns a rejection response, or `null` if the request is allowed. */
 export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | null;
 
-/** Throws `SettingsError` if an option is unknown, or has a wrong value. */
+/** Throws `SettingsError` if an option is unknown or invalid. */
 export function makeGuard(options: GuardOptions): Guard {
   const stepUp = readStepUp(options, ["loginPage"]);
   const { loginPage } = options;
@@ -32,7 +32,7 @@ export function makeGuard(options: GuardOptions): Guard {
   };
 }
 
-/** Nest 10 skips a global guard without `canActivate`. This gives each function one that lets no request pass. */
+/** Adds a `canActivate` method that throws, because Nest 10 silently skips global guards that lack one. */
 export function preventUseAsNestGuard(guard: object): void {
   Object.assign(guard, {
     canActivate: (): never => {

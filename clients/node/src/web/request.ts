@@ -1,35 +1,35 @@
 import type { IncomingMessage } from "node:http";
 
-/** @hidden Internal. What the web part has to know about an HTTP request, whichever framework has received it. */
+/** @hidden Internal. A framework-independent view of an HTTP request. */
 export interface WebRequest {
   readonly method: string;
-  /** Returns the value of a header, or `null`. The name is in lower case. */
+  /** Returns a header's value, or `null`. The name must be lowercase. */
   readonly header: (name: string) => string | null;
-  /** Whether the browser has sent it over HTTPS. */
+  /** Whether the client used HTTPS. */
   readonly secure: boolean;
-  /** The host that the browser has asked for, with its port. */
+  /** The requested host, including the port. */
   readonly host: string;
-  /** The IP address of the browser. */
+  /** The client's IP address. */
   readonly ip: string | null;
   /** The path without the query, for `crossSitePaths`. */
   readonly path?: string | undefined;
-  /** Such as `1.1`, if the framework tells it. */
+  /** A version such as `1.1`, if the framework exposes it. */
   readonly httpVersion?: string | undefined;
 }
 
 /**
- * What a framework knows from `X-Forwarded-*`, if the application has told it to trust the proxy. Koa's context and the
- * request of Express 5 have these members.
+ * Values that a framework derives from a trusted proxy's `X-Forwarded-*` headers. Koa contexts and Express 5 requests
+ * satisfy this interface.
  */
 export interface Forwarded {
   readonly secure?: boolean | undefined;
   readonly host?: string | undefined;
   readonly ip?: string | null | undefined;
-  /** A `Request` does not have it. */
+  /** The HTTP version, which a Fetch API `Request` doesn't expose. */
   readonly httpVersion?: string | undefined;
 }
 
-/** Describes a request of `node:http`, `node:https` or `node:http2`. */
+/** Adapts a `node:http`, `node:https`, or `node:http2` request. */
 export function fromNode(request: IncomingMessage & { originalUrl?: string }, forwarded: Forwarded = {}): WebRequest {
   // The requests that test tools inject may have no socket.
   const socket = request.socket as IncomingMessage["socket"] | undefined;
@@ -48,7 +48,7 @@ export function fromNode(request: IncomingMessage & { originalUrl?: string }, fo
   };
 }
 
-/** Describes a request of the Fetch API. */
+/** Adapts a Fetch API request. */
 export function fromFetch(request: Request, forwarded: Forwarded = {}): WebRequest {
   const url = new URL(request.url);
   return {
@@ -62,7 +62,7 @@ export function fromFetch(request: Request, forwarded: Forwarded = {}): WebReque
   };
 }
 
-/** Some frameworks and test runners have a class `Request` of their own, so `instanceof` does not tell. */
+/** Avoids `instanceof`, because some frameworks and test runners define their own `Request` class. */
 export function isFetchRequest(request: IncomingMessage | Request): request is Request {
   return typeof request.headers.get === "function";
 }
@@ -71,7 +71,7 @@ export function isHandshake({ header }: WebRequest): boolean {
   return header("upgrade")?.toLowerCase() === "websocket";
 }
 
-/** The host of a URL without its port, or an empty text. */
+/** Returns an empty string if the URL is invalid. */
 export function hostnameOf(url: string): string {
   return URL.canParse(url) ? new URL(url).hostname : "";
 }

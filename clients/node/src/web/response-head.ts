@@ -3,22 +3,22 @@ import type { CurfewError } from "../errors.js";
 import { errorHeaders } from "../problem.js";
 import { type Cookie, serializeCookie } from "./cookies/cookies.js";
 
-/** The time that a download or a WebSocket has to finish after its session has ended. An event stream has none. */
+/** How long a download or WebSocket may continue after its session ends. Event streams close immediately. */
 export const GRACE_PERIOD_MS = 1000;
 
-/** A CDN or nginx obeys these in place of `Cache-Control`. */
+/** These override `Cache-Control` in CDNs and nginx. */
 const CDN_CACHE_HEADERS = ["cdn-cache-control", "cloudflare-cdn-cache-control", "vercel-cdn-cache-control", "surrogate-control", "x-accel-expires"];
-/** They describe a body. When a problem document takes its place, they are wrong. */
+/** Headers to remove when a problem document replaces the body. */
 export const BODY_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range", "etag", "last-modified"];
 
-/** The head that the application has made. */
+/** The status and headers that the application set. */
 export interface Head {
   readonly status: number;
   readonly header: (name: string) => string | null;
 }
 
 export interface HeadChanges {
-  /** The error of Curfew that the framework has taken for a crash. Its status counts. */
+  /** A Curfew error that the framework reported as a 500. The error's own status is sent instead. */
   readonly error: CurfewError | null;
   /** `null` removes a header. */
   readonly headers: Readonly<Record<string, string | null>>;
@@ -26,7 +26,7 @@ export interface HeadChanges {
   readonly cookies: readonly string[];
 }
 
-/** What has happened in the handler. */
+/** How the handler used the session. */
 interface SessionUsage {
   readonly cookies: readonly Cookie[];
   /** Whether the response changes a cookie or contains a token, in which case no cache may store it. */
@@ -51,7 +51,7 @@ export function headChanges({ status, header }: Head, { cookies, hasCredential, 
   return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookies: cookies.map(serializeCookie) };
 }
 
-/** Whether the application means a response for shared caches. One that has not read the session needs no `public` for that. */
+/** Whether a response is meant for shared caches. If the handler read the session, this requires `public` or `s-maxage`. */
 export function isPublic(cacheControl: string | null, wasRead: boolean): boolean {
   if (cacheControl === null || /no-store|private/i.test(cacheControl)) return false;
   return !wasRead || /public|s-maxage/i.test(cacheControl);
@@ -61,7 +61,7 @@ export function isEventStream(contentType: string | null): boolean {
   return contentType?.toLowerCase().startsWith("text/event-stream") === true;
 }
 
-/** `public` may not be the choice of the application: Express and Fastify set it for each file. */
+/** Overrides `public`, because Express and Fastify set it on every static file by default. */
 function asPrivate(cacheControl: string | null): string {
   return ["private", ...splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive))].join(", ");
 }

@@ -4,7 +4,7 @@ import type { SessionChecker } from "./identity/checker.js";
 import type { CrossSitePolicy } from "./cookies/cross-site.js";
 import type { SessionCookie } from "./cookies/session-cookie.js";
 
-/** What the sessions of all requests share. */
+/** Dependencies shared by all requests. */
 export interface Services {
   readonly client: Client;
   readonly verifier: Verifier;
@@ -12,6 +12,6 @@ export interface Services {
   readonly cookie: SessionCookie;
   readonly refreshCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
-  /** The audience of the sessions that a login starts, if the application has one of its own. */
+  /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };
 }

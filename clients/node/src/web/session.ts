@@ -52,24 +52,24 @@ export class RequestSession {
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
   #login: Login | null;
-  /** The credentials of the request, with those that have not logged it in. */
+  /** All of the request's credentials, including unused and rejected ones. */
   #presented: readonly PresentedCredential[];
-  /** Why nobody is logged in, if the request has brought a credential. */
+  /** Why the request's credential was rejected, if it was. */
   #rejection: CurfewError | null;
-  /** The last error that the handler has got. It may be the cause of the response. */
+  /** The last error thrown to the handler, which may explain a 500 response. */
   #error: CurfewError | null = null;
   #wasRead = false;
   /** Whether the response body may contain a rotating session's JWT or refresh token. */
   #hasIssuedTokens = false;
   #hadUser: boolean;
-  /** Whether this is a connection that stays open. Until then, a request keeps its identity. */
+  /** Long-lived connections track session changes. Ordinary requests keep their initial identity. */
   #isLongLived = false;
   #watch: SessionWatch | null = null;
-  /** What the watch has seen last. */
+  /** The latest login reported by the watch. */
   #renewed: Login | null = null;
   #ended: AbortController | null = null;
 
-  /** Frameworks get it from `Sessions`. */
+  /** Obtain instances from `Sessions` instead of calling this constructor. */
   constructor(services: Services, request: WebRequest, cookies: CookieState, { login, rejection, presented }: Identity) {
     this.#services = services;
     this.#request = request;
@@ -80,7 +80,7 @@ export class RequestSession {
     this.#hadUser = login !== null;
   }
 
-  /** The user who is logged in, or `null`. */
+  /** The ID of the logged-in user, or `null`. */
   get userId(): string | null {
     return this.#readLogin()?.session.userId ?? null;
   }
@@ -89,7 +89,7 @@ export class RequestSession {
     return this.#readLogin()?.session.sessionId ?? null;
   }
 
-  /** The claims of the JWT, with those that the login has set, such as a role. */
+  /** The JWT's claims, including custom claims such as a role. */
   get claims(): Claims | null {
     return this.#readLogin()?.session.claims ?? null;
   }
@@ -99,7 +99,7 @@ export class RequestSession {
     return this.#readLogin()?.session.jwt ?? null;
   }
 
-  /** The session token, for clients that keep no cookies. It is a secret: do not log it. */
+  /** The session token, for clients that don't use cookies. It is a secret: do not log it. */
   get sessionToken(): string | null {
     const credential = this.#readLogin()?.credential;
     return credential?.kind === "token" ? credential.value : null;
@@ -257,7 +257,7 @@ export class RequestSession {
     });
   }
 
-  /** @hidden Internal. The cookie that the response must set. Adapters ask for it when the response begins. */
+  /** @hidden Internal. Returns the cookie to set. Adapters call this just before sending the headers. */
   cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
     const isShared = isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead);
     const token = this.#login?.credential.value;
@@ -270,7 +270,7 @@ export class RequestSession {
     return [this.cookieAtBegin(cacheControl), ...this.#cookies.refresh.changes.values()].filter((cookie) => cookie !== null);
   }
 
-  /** @internal What must change in the head of the response. */
+  /** @internal Returns the changes to apply to the response's status and headers. */
   changesAtBegin(head: Head): HeadChanges {
     const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
@@ -279,17 +279,20 @@ export class RequestSession {
     return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
   }
 
-  /** @internal The handler has opened another session, as `event.fetch` of SvelteKit does. The response may depend on that one. */
+  /** @internal Marks the response as session-dependent after a nested request, such as SvelteKit's `event.fetch`. */
   noteInnerSession(): void {
     this.#wasRead = true;
   }
 
-  /** @internal Whether somebody is logged in. This does not make the response depend on the session. */
+  /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
   get hasUser(): boolean {
     return this.#login !== null;
   }
 
-  /** @internal The connection stays open: its claims follow the session from here on. Calls `onEnd` after the end, also an earlier one. */
+  /**
+   * @internal Keeps a long-lived connection's claims up to date. Calls `onEnd` when the session ends, or immediately if
+   * it already has.
+   */
   stayOpen(onEnd: (reason: unknown) => void): void {
     this.#isLongLived = true;
     const { ended } = this;
@@ -297,12 +300,15 @@ export class RequestSession {
     else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
   }
 
-  /** @internal As `stayOpen`, for a connection that the adapter cannot reach, such as one of Socket.IO. Nothing would end a watch, so only `ended` starts one. */
+  /**
+   * @internal Like `stayOpen`, for connections that the adapter can't observe, such as Socket.IO's. A watch would leak,
+   * so it starts only if `ended` is read.
+   */
   mayStayOpen(): void {
     this.#isLongLived = true;
   }
 
-  /** Ends what `ended` needs. Adapters call it when the response or the connection is over. */
+  /** Stops watching the session. Adapters call this when the response or connection closes. */
   close(): void {
     this.#watch?.close();
     this.#watch = null;
@@ -320,7 +326,7 @@ export class RequestSession {
       if (token === null) return;
       if (token !== previousToken) {
         if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced");
-        // The old token no longer counts, so the browser gets the new one even if the next request fails.
+        // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
       }
@@ -381,7 +387,7 @@ export class RequestSession {
     if (this.#ended !== null) this.#startWatch();
   }
 
-  /** Ends the sessions of the request, after those that `revocation` names. */
+  /** Applies `revocation`, if any, and then revokes the request's sessions. */
   async #logOut(revocation: RevokeRequest | null): Promise<void> {
     this.#cookies.assertWritable();
     const { crossSite } = this.#services;
@@ -447,7 +453,7 @@ export class RequestSession {
     throw new LoginRequired("this needs the session token; the request has only a JWT", { code: "token_missing", status: 401 });
   }
 
-  /** The node refuses a member of staff too, but with the code of an API key that lacks a scope. */
+  /** Rejects impersonation sessions. A node would too, but its error would look like an API key problem. */
   #requireUserToken(): string {
     if (this.actor === null) return this.#requireToken();
     throw new CurfewError("this is an impersonation session; only the user may list and log out devices", { code: "insufficient_scope", status: 403 });

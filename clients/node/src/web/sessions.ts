@@ -21,7 +21,6 @@ import { RequestSession } from "./session.js";
 import { type CookieSettings, SessionCookie } from "./cookies/session-cookie.js";
 import { mustBeAwaited } from "./unawaited.js";
 
-/** The session whose handler `fetch` is running. */
 const currentFetchSession = new AsyncLocalStorage<RequestSession>();
 
 /** Settings for the web integrations. All have defaults, and most can be set in the environment. */
@@ -32,9 +31,9 @@ export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings
  * class. Use it to integrate any other framework.
  */
 export class Sessions {
-  /** The client for sessions, with the same settings. */
+  /** An API client with the same settings. */
   readonly client: Client;
-  /** The verifier, which follows the revocations of the cluster. */
+  /** The verifier that follows the cluster's revocation feed. */
   readonly verifier: Verifier;
   readonly #services: Services;
 
@@ -55,17 +54,17 @@ export class Sessions {
   }
 
   /**
-   * Returns the session of a request, also if nobody is logged in. Throws `Unavailable` if no node can tell, and
-   * `CrossSiteRequest` if a page of another site has sent the request with the user's cookie.
+   * Returns a request's session, even if no user is logged in. Throws `Unavailable` if no node can check it, and
+   * `CrossSiteRequest` for a cross-site request with the user's cookie.
    *
-   * @hidden Internal. Use `handle`, `fetch` or `upgrade`.
+   * @hidden Internal. Use `handle`, `fetch`, or `upgrade`.
    */
   async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
     const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(webRequest, response);
   }
 
-  /** @hidden Internal. As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
+  /** @hidden Internal. Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
     currentFetchSession.getStore()?.noteInnerSession();
     const cookies = new CookieState(this.#services.cookie, this.#services.refreshCookie, request, response);
@@ -108,12 +107,12 @@ export class Sessions {
     this.verifier.close();
   }
 
-  /** @internal Whether the caller runs within a handler of `fetch`. */
+  /** @internal Whether the caller is running inside a `fetch` handler. */
   get isInFetch(): boolean {
     return currentFetchSession.getStore() !== undefined;
   }
 
-  /** @internal The CORS middleware of the application may come after ours. Then it does not see a request that `open` has refused. */
+  /** @internal Returns CORS headers for rejected requests, which may never reach the application's CORS middleware. */
   corsHeaders(origin: string | null | undefined): Record<string, string> {
     if (origin == null || !this.#services.crossSite.trusts(origin)) return {};
     return { "access-control-allow-origin": origin, "access-control-allow-credentials": "true" };

@@ -10,9 +10,9 @@ export interface StepUp {
   maxAgeSeconds?: number | undefined;
 }
 
-/** Checks the options of a guard. A mistyped one would let everybody pass. `others` names further options of the caller. */
+/** Rejects unknown options, because a typo would silently disable a requirement. */
 export function readStepUp(options: unknown, extraOptions: readonly string[] = []): StepUp {
-  // `Object.prototype` is another object in the sandbox of Jest.
+  // Jest's sandbox has a different `Object.prototype`, so a direct comparison would fail.
   const isPlain = typeof options === "object" && options !== null && Object.getPrototypeOf(Object.getPrototypeOf(options) ?? Object.prototype) === null;
   if (!isPlain) throw new SettingsError('call a guard with no argument or with its options, as in `requireLogin({ acr: "aal2" })`');
   const names = ["acr", "maxAgeSeconds", ...extraOptions];

@@ -7,23 +7,23 @@ import { EventParser, InvalidStream } from "../../src/verifier/feed/sse.js";
 
 const MIB = 1024 * 1024;
 
-test("events before bytes that are not UTF-8 count", () => {
+test("events that precede invalid UTF-8 are delivered", () => {
   const events = new EventParser().read(Buffer.from("data: a\n\n: \xff\n\ndata: b\n\n", "latin1"));
   assert.equal(events.next().value?.data, "a");
   assert.throws(() => events.next(), InvalidStream);
 });
 
-test("the limit counts all lines of one event", () => {
+test("the size limit covers all lines of an event", () => {
   const text = (bytes: number): string => `:${"x".repeat(bytes - 8)}\r\ndata:é\r\n\r\n`;
   assert.equal([...new EventParser().read(Buffer.from(text(MIB).repeat(2)))].length, 2);
   assert.throws(() => [...new EventParser().read(Buffer.from(text(MIB + 1)))], InvalidStream);
 });
 
-test("a response that is not UTF-8 is refused", () => {
+test("a response with invalid UTF-8 is rejected", () => {
   assert.throws(() => Message.parse(Buffer.from('{"user_id":"\xff"}', "latin1")), InvalidMessage);
 });
 
-test("a key set above its limit is refused", () => {
+test("an oversized key set is rejected", () => {
   const jwks = (bytes: number): Buffer => Buffer.from('{"keys":[]}'.padEnd(bytes));
   assert.equal(parseJwks(jwks(JWKS_MAX_BYTES)).size, 0);
   assert.throws(() => parseJwks(jwks(JWKS_MAX_BYTES + 1)), InvalidKeySet);

@@ -10,7 +10,7 @@ const apiKey = "cfk_secret";
 const UNREACHABLE_URL = "http://127.0.0.1:1";
 const PROBLEM = { code: "no_leader", detail: "the cluster has no leader" };
 
-suite("a client and one node", { skip: missingBinary }, () => {
+suite("client with a single node", { skip: missingBinary }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -23,7 +23,7 @@ suite("a client and one node", { skip: missingBinary }, () => {
     await cluster.stop();
   });
 
-  test("a session lives from its start to its end", async () => {
+  test("starts, authenticates, changes, and revokes a session", async () => {
     const { session, session_token } = await client.start({ user_id: "ada", claims: { role: "reader" } });
     assert.equal((await client.authenticate({ session_token })).session.user_id, "ada");
     const changed = await client.change(session.session_id, { claims: { role: "admin" }, add_factor: { method: "otp" } });
@@ -34,7 +34,7 @@ suite("a client and one node", { skip: missingBinary }, () => {
     await assert.rejects(client.authenticate({ session_token: changed.session_token ?? "" }), (error) => error instanceof LoginRequired && error.requestId !== null);
   });
 
-  test("a list goes on over all pages, for every name of a user", async () => {
+  test("lists sessions for user IDs with special characters", async () => {
     for (const user_id of [".", "..", "%2e%2e", "a/b?c#d%2F", "%", "+", " ", "ü 😀"]) {
       const started: SessionAnswer[] = [];
       for (let count = 0; count < 3; count++) started.push(await client.start({ user_id }));
@@ -49,7 +49,7 @@ suite("a client and one node", { skip: missingBinary }, () => {
     }
   });
 
-  test("each error says what to do", async () => {
+  test("maps each failure to its error class", async () => {
     const { session_token } = await client.start({ user_id: "ada", factors: [{ method: "pwd" }] });
     await assert.rejects(client.authenticate({ session_token, required_acr: "aal2" }), StepUpRequired);
     await assert.rejects(client.authenticate({ session_token: "cft_unknown" }), LoginRequired);
@@ -60,13 +60,13 @@ suite("a client and one node", { skip: missingBinary }, () => {
     unauthorized.close();
   });
 
-  test("the types are those of the node", async () => {
+  test("the generated types match the node's OpenAPI document", async () => {
     const current = await apiTypes(await apiDocument(cluster.settings.nodes[0] ?? ""));
     assert.equal(readFileSync("src/client/api.ts", "utf8"), current, "run `npm run types -- URL`, with the URL of a node");
   });
 });
 
-test("a node that is down costs no wait, and comes last", async () => {
+test("an unreachable node is skipped without delay", async () => {
   await using node = await FakeNode.start((_, response) => {
     send(response, 200, { revoked: 1 });
   });
@@ -77,7 +77,7 @@ test("a node that is down costs no wait, and comes last", async () => {
   client.close();
 });
 
-test("a write is repeated with its key", async () => {
+test("a write is retried with the same idempotency key", async () => {
   await using node = await FakeNode.start((_, response) => {
     const count = node.received.length;
     if (count === 1) response.destroy();
@@ -94,7 +94,7 @@ test("a write is repeated with its key", async () => {
   client.close();
 });
 
-test("Retry-After counts if all nodes send it", async () => {
+test("Retry-After is honored if every node sends it", async () => {
   const startMs = performance.now();
   await using busy = await FakeNode.start((_, response) => {
     if (performance.now() - startMs < 950) send(response, 503, PROBLEM, { "retry-after": "1" });
@@ -106,7 +106,7 @@ test("Retry-After counts if all nodes send it", async () => {
   client.close();
 });
 
-test("a call ends in time, and says when to come back", async () => {
+test("a call respects its timeout and reports the retry delay", async () => {
   await using busy = await FakeNode.start((_, response) => {
     send(response, 503, PROBLEM, { "retry-after": "7" });
   });
@@ -122,7 +122,7 @@ test("a call ends in time, and says when to come back", async () => {
   shortTimeoutClient.close();
 });
 
-test("a last time-out does not hide the first reason", async () => {
+test("a final timeout does not hide the first error", async () => {
   let attempts = 0;
   await using node = await FakeNode.start((_, response) => {
     if (attempts++ === 0) response.destroy();
@@ -132,7 +132,7 @@ test("a last time-out does not hide the first reason", async () => {
   client.close();
 });
 
-test("no redirect is followed, and no error has a credential", async () => {
+test("redirects are not followed, and errors contain no credentials", async () => {
   await using redirectTarget = await FakeNode.start((_, response) => {
     send(response, 200, {});
   });

@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 const read = (file: string): string => readFileSync(join(__dirname, "../../../../../node", file), "utf8");
 
-test("the console reads its escapes back", async () => {
+test("the console decodes its own escape sequences", async () => {
   const source = `data:text/javascript,${encodeURIComponent(read("http/console/parts/visible.js"))}`;
   const { unescaped } = (await import(source)) as { unescaped: (text: string) => string };
   for (const [name, sent, shown] of JSON.parse(read("tests/visible.json")) as [string, string, string | null][]) {

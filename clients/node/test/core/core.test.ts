@@ -6,12 +6,12 @@ import { sessionId, TestVerifier } from "../support/scenario.js";
 
 const ADA = sessionId("a");
 
-test("a change that is no session's cannot be read", () => {
+test("a change event with an invalid session ID is rejected", () => {
   const verifier = new TestVerifier();
   assert.throws(() => { verifier.revoke({ scope: "change", session_id: "ada", user_id: "ada" }); }, /session_id/);
 });
 
-test("a watch ends by every kind of revocation, but not by a change", async () => {
+test("every revocation scope except change ends a matching watch", async () => {
   const cases = {
     session: [{ scope: "session", session_id: ADA, user_id: "ada" }, "session_revoked"],
     user: [{ scope: "user", user_id: "ada", rev_below: 11 }, "session_revoked"],
@@ -36,20 +36,20 @@ test("a watch ends by every kind of revocation, but not by a change", async () =
   }
 });
 
-test("a refusal names the issuer that is expected", () => {
+test("an issuer mismatch reports the expected issuer", () => {
   const verifier = new TestVerifier();
   const foreign = verifier.sign(ADA, { iss: "https://other.example" });
   assert.throws(() => verifier.core.verify(foreign), { code: "token_invalid", message: /its issuer is not https:\/\/id\.example\.com$/ });
 });
 
-test("no caller can change what later callers see", () => {
+test("cached claims are deeply frozen", () => {
   const verifier = new TestVerifier();
   const { claims } = verifier.core.verify(verifier.sign(ADA, { role: { name: "reader" } }));
   assert.throws(() => Object.assign(claims, { role: "admin" }), TypeError);
   assert.throws(() => Object.assign(claims.role as object, { name: "admin" }), TypeError);
 });
 
-test("a full memory makes room only by what is over", () => {
+test("a full revocation store evicts only expired entries", () => {
   const clock = { bootUs: 0 };
   const clocks = { bootUs: () => clock.bootUs, wallMs: () => clock.bootUs / 1000, suspendedMs: () => [0, 0] as const };
   const core = new Core({ issuers: [""], audience: "", leewayMs: 5_000 }, clocks, new RevocationStore(2));
@@ -62,12 +62,12 @@ test("a full memory makes room only by what is over", () => {
   assert.deepEqual([add("c"), core.revocations.size], [true, 1]);
 });
 
-test("a verifier is stale after a sleep that no other clock shows", () => {
+test("a verifier is stale after a suspend that the wall clock hides", () => {
   const verifier = new TestVerifier();
   const jwt = verifier.sign(ADA);
   verifier.heartbeat(250);
   assert.equal(verifier.verdict(jwt), "accepted");
-  // The machine slept for a minute, and the wall clock was set back by a minute.
+  // Simulate a one-minute suspend, with the wall clock set back by the same amount.
   verifier.clock.suspendedMs += 60_000;
   verifier.clock.bootMs += 100;
   verifier.clock.wallMs += 100;
@@ -76,7 +76,7 @@ test("a verifier is stale after a sleep that no other clock shows", () => {
   assert.equal(verifier.verdict(jwt), "verifier_stale", "the anchors are void too");
 });
 
-test("age of a login follows a fast clock only while the verifier is stale", () => {
+test("login age uses a fast wall clock only while the verifier is stale", () => {
   const { core, clock } = new TestVerifier();
   const correctMs = clock.wallMs;
   clock.wallMs += 50;

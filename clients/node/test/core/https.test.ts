@@ -12,7 +12,7 @@ import { FakeNode } from "../support/fake-node.js";
 
 const noOpenssl = spawnSync("openssl", ["version"]).status === 0 ? false : "openssl is not installed";
 
-test("a private CA is trusted only if it is set", { skip: noOpenssl }, async (t) => {
+test("a private CA is trusted only if it is configured", { skip: noOpenssl }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), "curfew-https-"));
   const [key, cert] = ["key.pem", "cert.pem"].map((name) => join(folder, name)) as [string, string];
   const subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"];
@@ -40,7 +40,7 @@ test("a private CA is trusted only if it is set", { skip: noOpenssl }, async (t)
   for (const client of clients) client.close();
 });
 
-test("https to a node without a certificate names the mistake", async () => {
+test("an HTTPS request to a plaintext node suggests http://", async () => {
   await using node = await FakeNode.start(() => undefined);
   const client = new Client({ apiKey: "cfk_1", timeoutMs: 3_000, nodes: node.url.replace("http:", "https:") });
   await assert.rejects(client.revoke({ user_id: "ada" }), { name: "Unavailable", message: /begin its address with http:/ });

@@ -24,7 +24,7 @@ function read(path: string): unknown {
   return JSON.parse(readFileSync(path, "utf8"));
 }
 
-test("the package file of the repository agrees with that of the package", { skip: existsSync(ROOT) ? false : "the package is not in its repository" }, () => {
+test("the root package.json matches this package's manifest", { skip: existsSync(ROOT) ? false : "the package is not in its repository" }, () => {
   const root = read(ROOT) as Manifest;
   const manifest = read("package.json") as Manifest;
   assert.deepEqual([root.name, root.version, root.license], [manifest.name, manifest.version, manifest.license]);
@@ -39,7 +39,7 @@ test("the package file of the repository agrees with that of the package", { ski
 test("the packed package works in another project", async () => {
   const folder = await mkdtemp(join(tmpdir(), "curfew-package-"));
   try {
-    // From a copy without the script `prepare`, which would write `dist` again while other tests read it.
+    // Pack a copy without the `prepare` script, which would rebuild `dist` while other tests read it.
     const source = join(folder, "source");
     await cp(".", source, { recursive: true, filter: (path) => !/^(?:node_modules|build)$/.test(path) });
     await writeFile(join(source, "package.json"), JSON.stringify({ ...(read("package.json") as object), scripts: {} }));

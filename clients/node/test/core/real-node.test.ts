@@ -28,7 +28,7 @@ function write(name: string, text: string): string {
   return path;
 }
 
-test("a node replaces the stand-in, and leaves nothing", { skip: missingBinary }, async () => {
+test("a real node replaces the fake cluster and cleans up when stopped", { skip: missingBinary }, async () => {
   const earlier = new Client();
   process.env.CURFEW_CONFIG = "of-the-developer.toml";
   const node = await startNode({ program: binary, redis: true });
@@ -52,7 +52,7 @@ test("a node replaces the stand-in, and leaves nothing", { skip: missingBinary }
   assert.deepEqual(cluster.sessions().map((session) => session.user_id), ["earlier", "later"]);
 });
 
-test("the environment replaces that of a real cluster", { skip: missingBinary }, async (t) => {
+test("a node's environment overrides every variable of a real cluster", { skip: missingBinary }, async (t) => {
   const page = readFileSync(join(__dirname, "../../../../../docs/use/applications.md"), "utf8");
   const names = ["CURFEW_KEY_FILE", ...(page.match(/(?<=`)(CURFEW|REDIS)_\w+/g) ?? [])];
   const node = await startNode({ program: binary, settings: { CURFEW__CLUSTER__DEFAULT_AUDIENCE: "tests" } });
@@ -71,7 +71,7 @@ test("the environment replaces that of a real cluster", { skip: missingBinary },
 });
 
 for (const scenario of ["is killed", "forgets to stop it"]) {
-  test(`a node ends if its process ${scenario}`, { skip: missingBinary }, async () => {
+  test(`a node exits if its parent process ${scenario}`, { skip: missingBinary }, async () => {
     const code = "require(process.argv[1]).startNode().then((node) => { console.log(node.url); process.stdin.resume(); })";
     const env = { ...process.env, CURFEW_BIN: binary };
     const child = spawn(process.execPath, ["-e", code, require.resolve("../../src/testing.js")], { env, stdio: ["pipe", "pipe", "inherit"] });
@@ -83,7 +83,7 @@ for (const scenario of ["is killed", "forgets to stop it"]) {
   });
 }
 
-test("the program is found in the documented order", async () => {
+test("the binary is located in the documented order", async () => {
   const fakeBinary = (path: string, output: string): string => write(path, `#!/bin/sh\necho ${output}\nexit 7\n`);
   const assertRuns = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
   const path = process.env.PATH ?? "";

@@ -7,7 +7,7 @@ import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
 import { Service } from "../support/service.js";
 
-/** The largest age of what a verifier relies on, with the default policy, milliseconds. */
+/** The default policy's `max_staleness`. */
 const MAX_STALENESS_MS = 2_000;
 
 function verdict(verifier: Verifier, jwt: string): RefusedCode | "accepted" {
@@ -20,7 +20,7 @@ function verdict(verifier: Verifier, jwt: string): RefusedCode | "accepted" {
   }
 }
 
-suite("a verifier and one node", { skip: missingBinary }, () => {
+suite("verifier with a single node", { skip: missingBinary }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -38,7 +38,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     return verifier;
   }
 
-  test("a revocation everywhere waits for the verifier", async () => {
+  test("a confirmed revocation waits for the verifier", async () => {
     const verifier = await startVerifier();
     const { session_jwt } = await client.start({ user_id: "ada", claims: { role: "admin" } });
     const session = verifier.verify(session_jwt);
@@ -59,7 +59,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     verifier.close();
   });
 
-  test("a change at once ends the JWTs from before it", async () => {
+  test("an immediate change invalidates earlier JWTs", async () => {
     const verifier = await startVerifier();
     const { session, session_token, session_jwt } = await client.start({ user_id: "ada", claims: { role: "admin" } });
     assert.equal(verdict(verifier, session_jwt), "accepted");
@@ -70,7 +70,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     verifier.close();
   });
 
-  test("a watch ends once with its session", async () => {
+  test("a watch fires once when its session is revoked", async () => {
     const verifier = await startVerifier();
     const [ada, bob] = await Promise.all(["ada", "bob"].map((user_id) => client.start({ user_id })));
     assert.ok(ada && bob);
@@ -85,7 +85,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     verifier.close();
   });
 
-  test("a cut connection loses no revocation", async () => {
+  test("no revocation is lost when the connection drops", async () => {
     const sockets = new Set<Socket>();
     const target = Number(new URL(cluster.settings.nodes[0] ?? "").port);
     const proxy = createServer((socket) => {
@@ -113,17 +113,17 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     proxy.close();
   });
 
-  test("a clock that jumps makes the verifier stale until a node has answered", async () => {
+  test("a clock jump makes the verifier stale until a node responds", async () => {
     await using service = await Service.start(cluster.settings);
     const { session_jwt } = await client.start({ user_id: "ada" });
     assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
-    // Two orders in one piece: no message of the node can come between.
+    // Send both commands in one write, so that no heartbeat can arrive between them.
     service.send(`jump 60000\nverify ${session_jwt}`);
     assert.deepEqual([await service.read(), await service.read()], ["done", "verifier_stale"]);
     await service.request(`await accepted ${session_jwt}`);
   });
 
-  test("a blocked event loop accepts nothing that it may have missed", async () => {
+  test("a JWT revoked while the event loop is blocked is rejected", async () => {
     await using service = await Service.start(cluster.settings);
     const { session, session_jwt } = await client.start({ user_id: "ada" });
     assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
@@ -133,7 +133,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     await service.request(`await session_revoked ${session_jwt}`);
   });
 
-  test("a process that was stopped accepts nothing that it may have missed", async () => {
+  test("a JWT revoked while the process is paused is rejected", async () => {
     await using service = await Service.start(cluster.settings);
     const { session, session_jwt } = await client.start({ user_id: "ada" });
     assert.equal(await service.request(`verify ${session_jwt}`), "accepted");
@@ -145,7 +145,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     await service.request(`await session_revoked ${session_jwt}`);
   });
 
-  /** The verifier becomes fresh and gets a revocation, and it has never left a stream. */
+  /** Asserts that the verifier recovers and receives a revocation without reconnecting. */
   async function assertStreamSurvived(verifier: Verifier): Promise<void> {
     await verifier.ready();
     const { session, session_jwt } = await client.start({ user_id: "ada" });
@@ -155,7 +155,7 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     verifier.close();
   }
 
-  test("a paused node keeps the stream", async () => {
+  test("the stream survives a paused node", async () => {
     const verifier = await startVerifier();
     const [node] = cluster.nodes;
     node?.signal("SIGSTOP");
@@ -163,14 +163,14 @@ suite("a verifier and one node", { skip: missingBinary }, () => {
     await assertStreamSurvived(verifier);
   });
 
-  test("a blocked event loop keeps the stream", async () => {
+  test("the stream survives a blocked event loop", async () => {
     const verifier = await startVerifier();
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, MAX_STALENESS_MS + 500);
     assert.equal(verifier.status.fresh, false);
     await assertStreamSurvived(verifier);
   });
 
-  test("a JWT of a new key is accepted at once, and one of a withdrawn key is not", async () => {
+  test("accepts JWTs from a new key and rejects those from a withdrawn key", async () => {
     const verifier = await startVerifier();
     const old = await client.start({ user_id: "ada" });
     assert.equal(verdict(verifier, old.session_jwt), "accepted");
@@ -203,7 +203,7 @@ test("a verifier may start before its node", { skip: missingBinary }, async () =
   unauthorized.close();
 });
 
-test("a refused API key is warned of without ready()", async () => {
+test("a rejected API key emits a warning even if ready() is never called", async () => {
   await using node = await FakeNode.start((_, response) => {
     send(response, 403, {});
   });
@@ -214,7 +214,7 @@ test("a refused API key is warned of without ready()", async () => {
   verifier.close();
 });
 
-test("nobody notices that the followed node stops", { skip: missingBinary }, async () => {
+test("the verifier fails over without rejecting valid JWTs", { skip: missingBinary }, async () => {
   await using cluster = await Cluster.start(3);
   const { client } = cluster;
   const verifier = new Verifier(cluster.settings);

@@ -12,7 +12,7 @@ function urls(nodes: Settings["nodes"], env: NodeJS.ProcessEnv = {}): string[] {
   return resolveSettings({ nodes, apiKey }, env).nodes.map(({ origin }) => origin);
 }
 
-test("the environment and the defaults stand in for what is absent", () => {
+test("missing settings fall back to the environment and defaults", () => {
   const { nodes, ...rest } = resolveSettings({}, { CURFEW_API_KEY: apiKey });
   assert.deepEqual(rest, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null });
   assert.deepEqual(nodes.map(String), ["http://127.0.0.1:7400/"]);
@@ -20,7 +20,7 @@ test("the environment and the defaults stand in for what is absent", () => {
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);
 });
 
-test("what editors and shells add is removed", () => {
+test("byte order marks, whitespace, and quotes are stripped", () => {
   for (const value of ["cfk_1\n", "\uFEFFcfk_1\r\n", '"cfk_1"', " 'cfk_1' "]) {
     assert.equal(resolveSettings({ apiKey: value }, {}).apiKey, apiKey, JSON.stringify(value));
   }
@@ -35,7 +35,7 @@ test("what editors and shells add is removed", () => {
   assert.throws(() => resolveSettings({}, { CURFEW_KEY_FILE: file }), { name: "SettingsError", message: /ENOENT/ });
 });
 
-test("the CA comes from a file, too", () => {
+test("the CA is read from CURFEW_CA_FILE", () => {
   const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
   const file = join(folder, "ca.pem");
   const pem = "-----BEGIN CERTIFICATE-----\nAAAA";
@@ -48,7 +48,7 @@ test("the CA comes from a file, too", () => {
   assert.throws(read, /CURFEW_CA_FILE.*ENOENT/);
 });
 
-test("an unknown setting gives one warning", (context) => {
+test("an unknown setting emits one warning", (context) => {
   const warn = context.mock.method(process, "emitWarning", () => undefined);
   const settings = { apiKey, secure: true, audiance: "shop" };
   resolveSettings(settings, {});
@@ -56,7 +56,7 @@ test("an unknown setting gives one warning", (context) => {
   assert.deepEqual(warn.mock.calls.map((call) => String(call.arguments[0]).includes("audiance")), [true]);
 });
 
-test("a wrong setting is refused with a hint, and without its secrets", () => {
+test("errors for invalid settings include a hint and omit secrets", () => {
   const cases: [Settings, RegExp][] = [
     [{ nodes: "10.0.0.1:7400" }, /http:\/\//],
     [{ nodes: "redis://a" }, /http:\/\//],

@@ -1,4 +1,4 @@
-// The application of the test in README.md.
+// The application that the example test in README.md imports.
 import { curfew, requireLogin } from "curfew/express";
 import express from "express";
 

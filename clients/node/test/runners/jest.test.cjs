@@ -1,4 +1,4 @@
-// Runs in Jest with its defaults.
+// Runs with Jest's default configuration.
 const express = require("express");
 const request = require("supertest");
 
@@ -7,11 +7,11 @@ function makeApp() {
   return express().use(curfew()).get("/", requireLogin({ maxAgeSeconds: 60 }), (req, res) => res.send(req.curfew.claims.role));
 }
 
-test("error for a missing key names the stand-in", () => {
+test("the error for a missing API key suggests curfew/testing", () => {
   expect(makeApp).toThrow(/curfew\/testing/);
 });
 
-test("stand-in outlasts reset modules and follows fake timers", async () => {
+test("the fake cluster survives resetModules and follows fake timers", async () => {
   const { cluster } = require("curfew/testing");
   const ada = cluster.login("ada", { claims: { role: "admin" }, factors: ["pwd"], ttl_seconds: 3600 });
   jest.resetModules();

@@ -7,7 +7,7 @@ import { addSockets } from "./sockets.mjs";
 const { default: express } = await import(process.argv[2]);
 const app = express();
 const middleware = curfew(SETTINGS);
-// In the order that is harder for the package.
+// CORS comes second, so Curfew must add CORS headers to its own rejections.
 app.use(middleware, cors(CORS));
 app.use("/devices", devices());
 for (const [route, options] of Object.entries(GUARDS)) app.use(`/${route}`, requireLogin(options));

@@ -1,4 +1,4 @@
-// What the applications of clients/suite share: the handlers, which know no framework.
+// Framework-independent handlers shared by the clients/suite applications.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, SettingsError } from "curfew";
 
@@ -7,7 +7,7 @@ export const SETTINGS = { trustedOrigins: [TRUSTED_ORIGIN], crossSitePaths: ["/c
 export const CORS = { origin: TRUSTED_ORIGIN, credentials: true };
 export const PORT = Number(process.env.PORT);
 
-/** The options of the guard of each guarded route. */
+/** Guard options by route. */
 export const GUARDS = { me: {}, download: {}, events: {}, strong: { acr: "aal2", maxAgeSeconds: 300 } };
 
 const JSON_TYPE = { "content-type": "application/json" };
@@ -71,7 +71,7 @@ export async function run(url, session, { makeGuard, json } = {}) {
   const { pathname, searchParams } = new URL(url, "http://localhost");
   const query = Object.fromEntries(searchParams);
   if (query.wait) await sleep(Number(query.wait));
-  // Without a guard of the framework, `require` checks the options.
+  // If the framework has no guard, `require` validates the options.
   const check = (options) => {
     try {
       session.require(options);
@@ -83,7 +83,7 @@ export async function run(url, session, { makeGuard, json } = {}) {
   return { status: 200, headers: { "content-type": "text/plain", ...headers }, body };
 }
 
-/** For frameworks without guards: `require` takes their place. */
+/** Like `run`, but calls `require` for frameworks that have no guards. */
 export async function runGuarded(url, session, devices, tools) {
   const route = new URL(url, "http://localhost").pathname.slice(1);
   if (route === "devices") return devices();
@@ -95,7 +95,7 @@ export function toResponse({ status, headers, body }) {
   return new Response(typeof body === "string" ? body : ReadableStream.from(body), { status, headers });
 }
 
-/** Writes as applications do: it stops only when it sees that the response has closed. */
+/** Like a typical application, keeps writing until it sees that the response has closed. */
 export async function write(response, { status, headers, body }) {
   response.writeHead(status, headers);
   for await (const chunk of typeof body === "string" ? [body] : body) {

@@ -10,10 +10,10 @@ const TIMEOUT_MS = 20_000;
 /** The binary under test. */
 export const binary = resolve(process.env.CURFEW_BIN ?? "../../target/debug/curfew");
 
-/** For the option `skip` of a test: why there is no node, or `false`. */
+/** The reason to skip tests that need a node, or `false` if the binary exists. */
 export const missingBinary: string | false = existsSync(binary) ? false : "no node: set CURFEW_BIN, or run `cargo build`";
 
-/** Waits for a fact. Rejects if it does not come true. */
+/** Polls until the condition is true, or rejects on timeout. */
 export async function waitUntil(description: string, condition: () => boolean | Promise<boolean>, timeoutMs = TIMEOUT_MS): Promise<void> {
   const deadline = performance.now() + timeoutMs;
   while (!(await condition())) {
@@ -22,7 +22,6 @@ export async function waitUntil(description: string, condition: () => boolean | 
   }
 }
 
-/** Nodes that form a cluster. */
 export class Cluster implements AsyncDisposable {
   readonly nodes: readonly RunningNode[];
   readonly urls: string[];
@@ -42,7 +41,6 @@ export class Cluster implements AsyncDisposable {
     return new Cluster(await startNodes(size, { program: binary, settings }));
   }
 
-  /** The settings of a client or a verifier of this cluster. */
   get settings(): { nodes: string[]; apiKey: string } {
     return { nodes: this.urls, apiKey: this.apiKey };
   }

@@ -2,7 +2,6 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 
-/** What a fake node has received. */
 export interface RecordedRequest {
   readonly method: string | undefined;
   readonly url: string | undefined;
@@ -10,7 +9,7 @@ export interface RecordedRequest {
   readonly body: string;
 }
 
-/** An HTTP server that stands for a node which does what no real node does on demand. */
+/** An HTTP server that simulates failures that are hard to trigger in a real node. */
 export class FakeNode implements AsyncDisposable {
   readonly received: RecordedRequest[] = [];
   readonly #server: Server;

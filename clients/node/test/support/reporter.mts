@@ -1,4 +1,4 @@
-/** Node's own report, then a line for each skipped test. With `CURFEW_FORBID_SKIPS=1`, as in CI, a skip fails the run. */
+/** Prints the `spec` report and lists skipped tests. With `CURFEW_FORBID_SKIPS=1`, as in CI, a skip fails the run. */
 import { Readable } from "node:stream";
 import { spec, type TestEvent } from "node:test/reporters";
 

@@ -1,4 +1,4 @@
-/** A verifier without a network: the test sets its clock, signs its JWTs, and says what a node sends. */
+/** An offline verifier whose clock, JWTs, and feed are controlled by the test. */
 import { generateKeyPairSync, sign } from "node:crypto";
 import { Refused } from "../../src/errors.js";
 import { Core } from "../../src/verifier/core.js";
@@ -21,7 +21,7 @@ export class TestVerifier {
   readonly #key = generateKeyPairSync("ec", { namedCurve: "P-256" });
   #index = 100;
 
-  /** A verifier that is fresh, and knows the key. */
+  /** Starts with a valid lease and the signing key. */
   constructor() {
     const { clock } = this;
     const clocks = { bootUs: () => clock.bootMs * 1000, wallMs: () => clock.wallMs, suspendedMs: () => [clock.suspendedMs, clock.suspendedMs] as const };
@@ -37,7 +37,6 @@ export class TestVerifier {
     this.send("hello", { ...this.#freshnessFields(), cluster: CLUSTER, subscriber: "1-a", heartbeat_ms: 250, nonce: "stream" });
   }
 
-  /** The public key. */
   get jwks(): { keys: object[] } {
     return { keys: [{ ...this.#key.publicKey.export({ format: "jwk" }), kid: "k1", alg: "ES256" }] };
   }
@@ -48,26 +47,25 @@ export class TestVerifier {
     return { index: this.#index, fresh: true, staleness_ms: 0, max_staleness_ms: 2_000, boot: "b", t_ms: bootMs + 86_000, now };
   }
 
-  /** An event arrives on the stream. */
+  /** Delivers a stream event. */
   send(event: string, data: object): void {
     this.tracker.read(Buffer.from(`id: ${CLUSTER}.${this.#index}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`));
   }
 
-  /** Time passes, and a heartbeat arrives. */
+  /** Advances the clocks and delivers a heartbeat. */
   heartbeat(ms = 0): void {
     this.clock.bootMs += ms;
     this.clock.wallMs += ms;
     this.send("heartbeat", this.#freshnessFields());
   }
 
-  /** A revocation arrives. */
+  /** Delivers a revocation event. */
   revoke(revocation: object): void {
     const [at, until] = [0, 310_000].map((ms) => new Date(this.clock.wallMs + ms).toISOString());
     this.#index++;
     this.send("revocation", { index: this.#index, revocations: [{ index: this.#index, reason: null, at, until, ...revocation }] });
   }
 
-  /** Signs a JWT of the session `sid`. */
   sign(sid: string, claims: object = {}): string {
     const iat = Math.floor(this.clock.wallMs / 1000);
     const payload = { iss: "https://id.example.com", sub: "ada", aud: "curfew", client_id: "web", jti: "1", sid, rev: 10, iat, exp: iat + 300, ...claims };

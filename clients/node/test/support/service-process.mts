@@ -1,12 +1,11 @@
 /**
- * A service with a verifier. It reads orders from its standard input, one on each line:
+ * Runs a verifier and reads one command per line from stdin:
  *
- * - `verify JWT` answers `accepted`, or the code of the refusal.
- * - `block MS JWT` answers `blocking`, blocks the event loop, and then verifies at once.
- * - `jump MS` changes the wall clock of this process.
- * - `await CODE JWT` answers as soon as the verdict is CODE.
- * - `watch JWT` answers `watching`, and later the time of the refusal, in nanoseconds of the clock that all processes of
- *   the machine share.
+ * - `verify JWT` prints `accepted` or the error code.
+ * - `block MS JWT` prints `blocking`, blocks the event loop, and then verifies immediately.
+ * - `jump MS` shifts this process's wall clock.
+ * - `await CODE JWT` prints CODE once verification returns it.
+ * - `watch JWT` prints `watching`, and later the rejection time in nanoseconds on the system-wide monotonic clock.
  */
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -16,7 +15,7 @@ let offsetMs = 0;
 const systemNow = Date.now.bind(Date);
 Date.now = () => systemNow() + offsetMs;
 
-// Imported after the change of the clock, because the verifier binds the clock at its import.
+// Import after patching `Date.now`, because the verifier binds it at import time.
 const { Refused, Verifier } = await import("../../src/index.js");
 const verifier = new Verifier(JSON.parse(process.argv[2] ?? "{}") as Settings);
 await verifier.ready({ timeout: 20_000 });

@@ -29,7 +29,7 @@ export class Service implements AsyncDisposable {
     this.#process.stdin.write(`${command}\n`);
   }
 
-  /** The next line that the service says. */
+  /** Returns the next line of output. */
   async read(): Promise<string> {
     const line = await this.#lines.next();
     return line.done === true ? "the process has ended" : line.value;

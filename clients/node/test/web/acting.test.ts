@@ -1,4 +1,3 @@
-/** A member of staff acts as a user, to see what the user sees. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
@@ -7,7 +6,7 @@ import { Cluster, missingBinary } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("acting as a user", { skip: missingBinary, timeout: 60_000 }, () => {
+describe("impersonation", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let shop: TestServer;
   let middleware: ReturnType<typeof curfew>;
@@ -40,7 +39,7 @@ describe("acting as a user", { skip: missingBinary, timeout: 60_000 }, () => {
     await cluster.stop();
   });
 
-  test("session names both, and ends with that of the member of staff", async () => {
+  test("the session identifies both users and is revoked with the staff member's session", async () => {
     const staff = new Browser(shop.url);
     const user = new Browser(shop.url);
     assert.equal((await staff.post("/act")).status, 401, "nobody can act without a login");

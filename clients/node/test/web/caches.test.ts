@@ -1,4 +1,4 @@
-/** What keeps the response for one user out of a shared cache. */
+/** Tests that user-specific responses stay out of shared caches. */
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -21,14 +21,14 @@ test("page that fetches its own endpoint is private", async () => {
   assert.equal((await sessions.fetch(request, () => new Response(null))).headers.get("vary"), null);
 });
 
-test("no cache stores a copied cookie", async () => {
+test("a response with a copied session cookie is marked no-store", async () => {
   for (const [name, expected] of [["__Host-session", "no-store"], ["session", "no-store"], ["my-session", null]]) {
     const response = await sessions.fetch(loggedInRequest(), () => new Response(null, { headers: [["set-cookie", "a=b"], ["set-cookie", `${name}=x`]] }));
     assert.equal(response.headers.get("cache-control"), expected);
   }
 });
 
-test("only s-maxage shares the page of a user", async () => {
+test("a user's page is shared only if it sets s-maxage", async () => {
   for (const [original = "", expected = original] of [["max-age=9, Public", "private, max-age=9"], ["private"], ["public, s-maxage=9"], ["no-store"]]) {
     const response = await sessions.fetch(loggedInRequest(), (session) => new Response(session.userId, { headers: { "cache-control": original } }));
     assert.equal(response.headers.get("cache-control"), expected);

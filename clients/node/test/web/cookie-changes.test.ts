@@ -1,4 +1,4 @@
-/** The cookie after a change of `domain`, and after an extension of its session. */
+/** Tests the cookie after `domain` changes or its session is extended. */
 import assert from "node:assert/strict";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { Client } from "../../src/index.js";
@@ -19,7 +19,7 @@ const ACTIONS = {
 const cookieOf = ({ headers }: Response): string => headers.get("set-cookie")?.split(";")[0] ?? "";
 const maxAgeOf = ({ headers }: Response): number => Number(/Max-Age=(\d+)/.exec(headers.get("set-cookie") ?? "")?.[1]);
 
-describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () => {
+describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let client: Client;
 
@@ -29,7 +29,7 @@ describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () =
   });
   after(() => cluster.stop());
 
-  /** Each shop stands for a process that has just started. */
+  /** Simulates a newly started application process. */
   function startShop(t: TestContext, domain?: string): SendRequest {
     const sessions = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, domain });
     t.after(() => {
@@ -42,7 +42,7 @@ describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () =
       });
   }
 
-  test("session under the old name ends, and never counts", async (t) => {
+  test("a session under the old cookie name is revocable but never authenticates", async (t) => {
     for (const [domain, oldName] of [["shop.example", "__Host-session"], [undefined, "__Secure-session"]] as const) {
       const send = startShop(t, domain);
       for (const action of ["login", "logout", "everywhere"] as const) {
@@ -58,7 +58,7 @@ describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () =
     }
   });
 
-  test("extend gives the cookie the new age", async (t) => {
+  test("extend updates the cookie's Max-Age", async (t) => {
     const send = startShop(t);
     const login = await send("login");
     const extended = await send("extend", cookieOf(login));
@@ -66,7 +66,7 @@ describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () =
     assert.equal(cookieOf(await send("me", cookieOf(login))), "");
   });
 
-  test("cookie follows an extension from elsewhere", async (t) => {
+  test("the cookie is updated when another client extends the session", async (t) => {
     const send = startShop(t);
     const cookie = cookieOf(await send("login"));
     assert.equal(cookieOf(await startShop(t)("me", cookie)), "");
@@ -76,7 +76,7 @@ describe("changes of the cookie", { skip: missingBinary, timeout: 60_000 }, () =
       sessionId = session.session_id;
       return session.expires_at.slice(-4) !== session.started_at.slice(-4);
     });
-    // The change has the shop renew its JWT now.
+    // Force the application to renew its JWT.
     await client.change(sessionId, { claims: { role: "admin" }, apply: "now", confirm: "everywhere" });
     for (const shop of [send, startShop(t)]) {
       assert.equal(cookieOf(await shop("shared", cookie)), "");

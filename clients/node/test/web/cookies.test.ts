@@ -18,13 +18,13 @@ function request(headers: Record<string, string> = {}, overrides: Partial<WebReq
   return { method: "GET", secure: true, host: "shop.example", ip: null, header: (name) => headers[name] ?? null, ...overrides };
 }
 
-test("cookies are read with quotes, without a value and several times", () => {
+test("parses quoted, empty, and repeated cookies", () => {
   assert.deepEqual(cookieValues('a=1; session="x y"; b; session = 2;session=; sessions=3', "session"), ["x y", "2", ""]);
   assert.deepEqual(cookieValues(null, "session"), []);
   assert.deepEqual(cookieValues('session="', "session"), ['"']);
 });
 
-test("only values that look like session tokens count", () => {
+test("ignores values that don't look like session tokens", () => {
   const cookie = cookieOf({});
   const found = cookie.find(request({ cookie: `__Host-session=s%3Aabc.def; session=${TOKEN}; __Host-session="${TOKEN}"` }));
   assert.deepEqual(found, [{ name: "__Host-session", token: TOKEN }]);
@@ -32,7 +32,7 @@ test("only values that look like session tokens count", () => {
   assert.ok(cookie.find(request({ cookie: many })).length <= 4);
 });
 
-test("cookie is secure everywhere but on plain HTTP at localhost", () => {
+test("the cookie is Secure except over plain HTTP on localhost", () => {
   const cookieHeader = (settings: WebSettings, webRequest: WebRequest): string => serializeCookie(cookieOf(settings).create(webRequest, TOKEN, SESSION));
   const attributes = `${TOKEN}; Path=/; Max-Age=3600; HttpOnly`;
   assert.equal(cookieHeader({}, request()), `__Host-session=${attributes}; Secure; SameSite=Lax`);
@@ -56,7 +56,7 @@ test("cookie is secure everywhere but on plain HTTP at localhost", () => {
   assert.match(cookieHeader({ sameSite: "none" }, request()), /SameSite=None$/);
 });
 
-test("wrong cookie settings are refused", () => {
+test("invalid cookie settings are rejected", () => {
   const cookieSettings = [{ cookie: "a b" }, { cookie: "" }, { domain: "https://a.example" }, { cookie: "__Host-a", domain: "a.example" }, { secure: "true" }];
   const origins = [["shop.example"], "https://shop.example", ["https://*.shop.example"]].map((trustedOrigins) => ({ trustedOrigins }));
   for (const settings of [...cookieSettings, ...origins, { sameSite: "Lax" }, { sameSite: "none", secure: false }, { crossSitePaths: ["callback"] }]) {
@@ -64,7 +64,7 @@ test("wrong cookie settings are refused", () => {
   }
 });
 
-test("requests from other sites are recognised", () => {
+test("cross-site requests are detected", () => {
   const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/", "capacitor://localhost"] });
   const post = (headers: Record<string, string>, overrides: Partial<WebRequest> = {}): boolean => trusted.isForged(request(headers, { method: "POST", ...overrides }));
   assert.equal(post({ "sec-fetch-site": "same-origin" }), false);
@@ -85,7 +85,7 @@ test("requests from other sites are recognised", () => {
   assert.equal(trusted.isForged(request({ upgrade: "WebSocket", origin: "https://evil.example" })), true);
 });
 
-test("memory of JWTs is bounded, and keeps what is in use", () => {
+test("the JWT cache is bounded and keeps recently used entries", () => {
   const cache = new JwtCache(10_000);
   cache.set("used", "x".repeat(800));
   for (let index = 0; index < 1000; index += 1) {

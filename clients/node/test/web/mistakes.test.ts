@@ -1,4 +1,4 @@
-/** A guard or a call that is written in the wrong way lets no request pass, or the process says so. */
+/** Tests that API misuse either fails closed or emits a warning. */
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -29,7 +29,7 @@ async function fastifyWith(options: object): Promise<FastifyInstance> {
   return app.get("/", options, secret);
 }
 
-test("misplaced guard of Express lets nobody in", async (t) => {
+test("a misplaced Express guard fails closed", async (t) => {
   const { curfew, requireLogin } = forExpress;
   const orders = [[requireLogin()], [requireLogin(), curfew()], [curfew(), requireLogin as unknown as forExpress.Middleware]];
   for (const order of orders) {
@@ -39,7 +39,7 @@ test("misplaced guard of Express lets nobody in", async (t) => {
   }
 });
 
-test("guard behind its handler stops Express", async (t) => {
+test("an Express guard placed after its handler causes an error", async (t) => {
   for (const framework of FRAMEWORKS) {
     const wrong = framework.Router();
     const right = framework.Router();
@@ -53,7 +53,7 @@ test("guard behind its handler stops Express", async (t) => {
   }
 });
 
-test("late guard behind its handler stops Express", async (t) => {
+test("an unreachable Express guard is detected even if added after startup", async (t) => {
   const guard = forExpress.requireLogin();
   const mistakes: ((app: express.Express, router: express.Router) => unknown)[] = [
     (app) => app.get("/", sendSecret, guard),
@@ -73,7 +73,7 @@ test("late guard behind its handler stops Express", async (t) => {
   }
 });
 
-test("guard of Express may follow each middleware", async (t) => {
+test("an Express guard may follow any middleware that calls next", async (t) => {
   const withDefault = (_: unknown, __: unknown, done = (): void => undefined): void => {
     done();
   };
@@ -88,7 +88,7 @@ test("guard of Express may follow each middleware", async (t) => {
   }
 });
 
-test("Fastify finds unreachable guards without await", async () => {
+test("unreachable Fastify guards are detected even if register isn't awaited", async () => {
   const preHandler = requireLogin();
   for (const options of [{ prehandler: preHandler }, { prehandler: requireLogin }, { config: { preHandler } }, { hooks: { preHandler: [preHandler] } }]) {
     const app = Fastify();
@@ -98,7 +98,7 @@ test("Fastify finds unreachable guards without await", async () => {
   }
 });
 
-test("guard in onSend of Fastify says so", async (t) => {
+test("a guard in Fastify's onSend hook fails with a warning", async (t) => {
   const warnings = collectWarnings(t);
   const app = Fastify().addHook("onSend", requireLogin() as () => void);
   await app.register(curfew);
@@ -106,7 +106,7 @@ test("guard in onSend of Fastify says so", async (t) => {
   await waitUntil("the process warns", () => warnings.some((warning) => warning.includes("after the response")));
 });
 
-test("misplaced guard of Fastify lets nobody in", async () => {
+test("a misplaced Fastify guard fails closed", async () => {
   const early = Fastify().addHook("onRequest", requireLogin());
   await early.register(curfew);
   for (const app of [Fastify().get("/", { preHandler: requireLogin() }, secret), early.get("/", secret), await fastifyWith({ preHandler: requireLogin })]) {
@@ -114,7 +114,7 @@ test("misplaced guard of Fastify lets nobody in", async () => {
   }
 });
 
-test("unreachable guard stops the start of Fastify", async () => {
+test("an unreachable guard prevents Fastify from starting", async () => {
   for (const name of ["prehandler", "beforeHandler", "onResponse", "onSend", "preSerialization"]) {
     const app = await fastifyWith({ [name]: [requireLogin()] });
     await assert.rejects(async () => app.ready(), new RegExp(`does not guard / in the option ${name}`));
@@ -124,7 +124,7 @@ test("unreachable guard stops the start of Fastify", async () => {
   }
 });
 
-test("guard after each response of Fastify warns", async (t) => {
+test("a guard in Fastify's onResponse hook emits a warning", async (t) => {
   const warnings = collectWarnings(t);
   const app = Fastify().addHook("onResponse", requireLogin());
   await app.register(curfew);
@@ -132,7 +132,7 @@ test("guard after each response of Fastify warns", async (t) => {
   await waitUntil("the process warns", () => warnings.some((warning) => warning.includes("after the response")));
 });
 
-test("upgrade without await has no user", async () => {
+test("reading userId throws if upgrade isn't awaited", async () => {
   const socket = new Socket();
   const promise = new Sessions().upgrade(new IncomingMessage(socket), socket);
   assert.throws(() => (promise as unknown as RequestSession).userId, /write `await sessions.upgrade/);
@@ -153,7 +153,7 @@ test("login without await warns", async (t) => {
   assert.match(warnings.join(), /add `await` to `login`/);
 });
 
-test("server that cannot cut a download warns once", async (t) => {
+test("a server that can't abort downloads warns once", async (t) => {
   const warnings = collectWarnings(t);
   const app = express().use(forExpress.curfew());
   const folder = await mkdtemp(join(tmpdir(), "curfew-"));
@@ -184,7 +184,7 @@ test("fetch behind a proxy with HTTP/1.0 warns", async (t) => {
   assert.match(warnings.join(), /Fetch API cannot reset/);
 });
 
-test("Bun gets a warning at the start", (t) => {
+test("running on Bun emits a warning at startup", (t) => {
   const warnings = collectWarnings(t);
   process.versions.bun = "1.3.0";
   t.after(() => delete process.versions.bun);

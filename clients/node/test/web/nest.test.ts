@@ -1,4 +1,4 @@
-/** The cache of NestJS, and guards in the wrong place. */
+/** Tests NestJS caching and misconfigured guards. */
 import "reflect-metadata";
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
@@ -17,7 +17,7 @@ interface AppOptions extends ModuleMetadata {
   prepare?: (app: INestApplication) => void;
 }
 
-/** The only page names the user, the role, and how often the handler has run. */
+/** Starts an application whose only route returns the user, the role, and its call count. */
 async function start(t: TestContext, { decorators = [], prepare, ...metadata }: AppOptions): Promise<Browser> {
   let calls = 0;
   class Pages {
@@ -29,7 +29,7 @@ async function start(t: TestContext, { decorators = [], prepare, ...metadata }: 
   Reflect.decorate([Get(), ...decorators], Pages.prototype, "page", Object.getOwnPropertyDescriptor(Pages.prototype, "page"));
   Controller()(Pages);
   const module = Module({ imports: [CurfewModule.forRoot(), CacheModule.register()], controllers: [Pages], ...metadata });
-  // eslint-disable-next-line @typescript-eslint/no-extraneous-class -- A module of Nest has only metadata.
+  // eslint-disable-next-line @typescript-eslint/no-extraneous-class -- A Nest module has only metadata.
   class App {}
   module(App);
   // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- Nest declares its options as a class.
@@ -40,7 +40,7 @@ async function start(t: TestContext, { decorators = [], prepare, ...metadata }: 
   return new Browser(await app.getUrl());
 }
 
-test("perSession keeps the pages of sessions apart", async (t) => {
+test("perSession caches pages separately for each session", async (t) => {
   const warnings = collectWarnings(t);
   const shops: AppOptions[] = [{ decorators: [UseInterceptors(perSession(CacheInterceptor))] }, { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] }];
   for (const shop of shops) {
@@ -57,7 +57,7 @@ test("perSession keeps the pages of sessions apart", async (t) => {
   assert.deepEqual(warnings, []);
 });
 
-test("perSession refuses a class without trackBy", () => {
+test("perSession rejects a class without trackBy", () => {
   class Other {
     intercept(): never {
       throw new Error("unused");
@@ -66,7 +66,7 @@ test("perSession refuses a class without trackBy", () => {
   assert.throws(() => perSession(Other), { name: "SettingsError" });
 });
 
-test("plain CacheInterceptor gets a warning at the start", async (t) => {
+test("a plain CacheInterceptor emits a warning at startup", async (t) => {
   const warnings = collectWarnings(t);
   await start(t, { decorators: [UseInterceptors(CacheInterceptor)] });
   await start(t, { providers: [{ provide: APP_INTERCEPTOR, useClass: CacheInterceptor }] });
@@ -74,7 +74,7 @@ test("plain CacheInterceptor gets a warning at the start", async (t) => {
   assert.equal(warnings.filter((warning) => warning.includes("perSession(CacheInterceptor)")).length, 3);
 });
 
-test("Nest 10 can skip no wrong guard", () => {
+test("invalid guards throw instead of being skipped by Nest 10", () => {
   for (const guard of [requireLogin, ...[forExpress, forFastify].flatMap((adapter) => [adapter.requireLogin, adapter.requireLogin()])]) {
     assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /not a Nest guard/);
   }
@@ -91,7 +91,7 @@ const MISTAKES: Record<string, AppOptions> = {
 };
 
 for (const [name, shop] of Object.entries(MISTAKES)) {
-  test(`guard ${name} lets nobody in`, async (t) => {
+  test(`a guard ${name} fails closed`, async (t) => {
     collectWarnings(t);
     const browser = await start(t, shop).catch(() => null);
     assert.ok(browser === null || (await browser.get("/")).status >= 400);

@@ -1,4 +1,4 @@
-/** Builds and runs the application for Next.js of docs/use/node.md and README.md. */
+/** Builds and runs the Next.js example from docs/use/node.md and README.md. */
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { mkdir, rm, writeFile } from "node:fs/promises";
@@ -68,14 +68,14 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     return spawn(process.execPath, [NEXT, ...args], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
-  /** Presses the button of a page, whose form calls a server action. */
+  /** Submits the page's form, which calls a server action. */
   async function submitForm(path: string): Promise<Page> {
     const action = /name="(\$ACTION_ID_\w+)"/.exec((await browser.get(path)).text)?.[1] ?? "";
     const body = `--edge\r\nContent-Disposition: form-data; name="${action}"\r\n\r\n\r\n--edge--\r\n`;
     return browser.post(path, { "content-type": "multipart/form-data; boundary=edge", origin: browser.origin }, body);
   }
 
-  test("actions log in and out, and pages, proxy and routes know the user", async () => {
+  test("logins and logouts in server actions apply to pages, routes, and the proxy", async () => {
     assert.equal((await browser.get("/account")).headers.location, "/");
     assert.equal((await browser.get("/api/me")).code, "token_missing");
     assert.equal((await submitForm("/")).headers.location, "/account");
@@ -89,7 +89,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.equal((await browser.get("/api/me")).status, 401);
   });
 
-  test("route handler that calls curfew() discourages caches", async () => {
+  test("a route handler that calls curfew() sets a cookie to prevent caching", async () => {
     await submitForm("/");
     const plain = await browser.get("/plain");
     assert.match(`${plain.text} ${String(plain.headers["set-cookie"])}`, /^ada curfew-private=;/);
@@ -97,18 +97,18 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.deepEqual([text, headers["cache-control"], headers["set-cookie"]], ["ada", "private", undefined]);
   });
 
-  test("only a request with a body escapes the guard", async () => {
+  test("the anti-caching cookie is omitted for pages and requests with a body", async () => {
     assert.doesNotMatch(String((await submitForm("/")).headers["set-cookie"]), /curfew-private/);
     assert.equal((await browser.get("/account")).headers["set-cookie"], undefined);
     const actionHeaders = { origin: browser.origin, "content-type": "multipart/form-data", "content-length": "0" };
     assert.match(String((await browser.get("/plain", actionHeaders)).headers["set-cookie"]), /^curfew-private=;/);
   });
 
-  test("session without await has no user", async () => {
+  test("reading userId throws if curfew() isn't awaited", async () => {
     assert.match((await browser.post("/odd", { origin: browser.origin })).text, /write `await curfew\(\)`/);
   });
 
-  test("revoked session loses its cookie, and an outage keeps it", async () => {
+  test("the cookie is deleted after a revocation but kept during an outage", async () => {
     await submitForm("/");
     await cluster.revoke({ user_id: "ada" });
     await waitUntil("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
@@ -118,7 +118,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.deepEqual([...browser.cookies.keys()], ["sid"]);
   });
 
-  test("build for the edge runtime says what to do", async () => {
+  test("an edge runtime build fails with instructions", async () => {
     await rm(join(FOLDER, "proxy.js"));
     await writeFile(join(FOLDER, "middleware.js"), 'import { protect } from "curfew/next";\nexport const middleware = protect();');
     const build = promisify(execFile)(process.execPath, [NEXT, "build"], { cwd: FOLDER, env: { ...process.env, NEXT_TELEMETRY_DISABLED: "1" } });

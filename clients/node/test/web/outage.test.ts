@@ -1,4 +1,3 @@
-/** Three nodes: one is killed, then all, then they come back. The user stays logged in. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
@@ -35,7 +34,7 @@ describe("outage", { skip: missingBinary, timeout: 60_000 }, () => {
     await cluster.stop();
   });
 
-  test("user stays logged in while nodes fail and come back", async () => {
+  test("the user stays logged in through a node failure and a full outage", async () => {
     const browser = new Browser(shop.url);
     await cluster.nodes[0]?.kill();
     assert.equal((await browser.post("/login")).status, 200, "one of three nodes may fail");

@@ -1,4 +1,4 @@
-/** Runs each program of docs/use/node.md and README.md, as it stands there. */
+/** Runs the examples in docs/use/node.md and README.md verbatim. */
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { cp, readFile, writeFile } from "node:fs/promises";
@@ -16,7 +16,7 @@ const FOLDER = resolve("build/page");
 const exec = promisify(execFile);
 const tested = new Set<string>();
 
-describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () => {
+describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, () => {
   let cluster: Cluster;
   let examples: string[];
   const processes = new Set<ChildProcess>();
@@ -38,7 +38,7 @@ describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () 
     return child;
   }
 
-  /** Starts a server, and waits until it answers. */
+  /** Starts a server and waits until it responds. */
   async function serve(name: string): Promise<Browser> {
     const [port = 0] = await freePorts(1);
     run(name, { PORT: String(port) });
@@ -76,7 +76,7 @@ describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () 
       assert.equal((await browser.post("/pay")).text, "paid");
     });
 
-    test("nest-shop.ts, with the types as older projects find them", async () => {
+    test("nest-shop.ts works with legacy module resolution", async () => {
       tested.add("nest-shop.ts");
       await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
       const options = "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
@@ -112,7 +112,7 @@ describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () 
     assert.equal(await response.text(), "ada");
   });
 
-  test("shop.test.js passes in Vitest, and its kind in Jest", async () => {
+  test("the fake cluster works in Vitest and Jest", async () => {
     tested.add("shop.test.js");
     await cp("test/runners", FOLDER, { recursive: true });
     const options = { cwd: FOLDER, env: { PATH: process.env.PATH } };
@@ -138,13 +138,13 @@ describe("programs of the pages", { skip: missingBinary, timeout: 120_000 }, () 
     assert.ok(lines.filter((line) => /curfew|requireLogin/.test(line)).length <= 10);
   });
 
-  test("the program of docs/use/verifiers.md", async () => {
+  test("the example in docs/use/verifiers.md verifies a JWT", async () => {
     const { session_jwt } = await cluster.client.start({ user_id: "eve" });
     await writeFile(join(FOLDER, "service.js"), `const jwt = process.env.JWT;\n${await verifierExample()}`);
     assert.equal(await output(run("service.js", { JWT: session_jwt })), "hello eve\n");
   });
 
-  test("each program has a test", () => {
+  test("every example has a test", () => {
     assert.deepEqual(examples.filter((name) => !tested.has(name)), []);
   });
 });

@@ -1,4 +1,4 @@
-/** A logout at the login provider ends the session that has its ID token. */
+/** Tests back-channel logout from an identity provider. */
 import assert from "node:assert/strict";
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { after, before, describe, test } from "node:test";
@@ -61,7 +61,7 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
     await cluster.stop();
   });
 
-  test("logout at the provider ends the session", async () => {
+  test("a logout at the provider revokes the session", async () => {
     const browser = new Browser(shop.url);
     await logIn(browser, undefined);
     assert.equal((await logIn(browser, signJwt({ sid: "first" }))).status, 200);
@@ -72,7 +72,7 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
     assert.equal((await cluster.client.get(session.session_id)).session.status, "revoked");
   });
 
-  test("refused login keeps the earlier session", async () => {
+  test("a rejected login keeps the previous session", async () => {
     const browser = new Browser(shop.url);
     await logIn(browser, undefined);
     const late = signJwt({ sid: "late" });
@@ -96,7 +96,7 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
   });
 });
 
-test("stand-in accepts an ID token", () => {
+test("the fake cluster accepts an ID token", () => {
   const fake = new TestCluster();
   assert.ok(fake.isLoggedIn(fake.login("ada", { idToken: "any text" })));
   assert.throws(() => fake.login("ada", { idToken: "" }), /idToken is empty/);

@@ -1,4 +1,4 @@
-/** What proxies send, through the whole application. */
+/** End-to-end tests for `X-Forwarded-*` headers. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
@@ -50,7 +50,7 @@ describe("proxies", { skip: missingBinary, timeout: 60_000 }, () => {
     return new Browser(await app.listen({ host: "127.0.0.1", port: 0 }));
   }
 
-  test("trusted proxy says how the browser has asked", async () => {
+  test("headers from a trusted proxy are honored", async () => {
     for (const browser of [await startExpress(true), await startFastify()]) {
       const page = await browser.post("/login", { ...FORWARDED, origin: "https://shop.example" });
       assert.match(page.headers["set-cookie"]?.[0] ?? "", /^__Host-session=.*; Secure/);
@@ -59,7 +59,7 @@ describe("proxies", { skip: missingBinary, timeout: 60_000 }, () => {
     }
   });
 
-  test("other proxies are not believed", async () => {
+  test("headers from an untrusted proxy are ignored", async () => {
     const browser = await startExpress(false);
     const page = await browser.post("/login", FORWARDED);
     assert.equal((await cluster.client.get(page.text)).session.attributes.ip_address, "127.0.0.1");

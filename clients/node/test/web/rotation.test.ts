@@ -21,7 +21,7 @@ function call(init: RequestInit, action: (session: RequestSession) => Promise<vo
   });
 }
 
-test("the fake rotates after 10 minutes and detects a copy that keeps pace", async (context) => {
+test("the fake cluster rotates tokens after 10 minutes and detects reuse", async (context) => {
   context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
   const client = new Client();
   const refresh = async (refresh_token: string): Promise<string> => (await client.refresh({ refresh_token })).refresh_token ?? "";

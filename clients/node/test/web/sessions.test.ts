@@ -1,6 +1,4 @@
-/**
- * What happens to a session while browsers use it: with Express 5, and a gate in front of the node that counts the requests.
- */
+/** Tests the session lifecycle with Express 5, using a proxy that counts requests to the node. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
@@ -13,12 +11,12 @@ import { Browser } from "./support/browser.js";
 import { type NodeProxy, startProxy } from "./support/gate.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("sessions of a web application", { skip: missingBinary, timeout: 60_000 }, () => {
+describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
   let proxy: NodeProxy;
   let shop: TestServer;
   let sessions: Sessions;
-  /** What the route `/do` does next. */
+  /** The handler for the `/do` route. */
   let action: (session: RequestSession) => unknown;
 
   before(async () => {
@@ -76,13 +74,13 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
 
   test("stream outlives its JWT", async () => {
     const stream = await (await login("eve", { idle_timeout_seconds: 6 })).open("GET", "/events");
-    // That JWT is younger than the one of the stream.
+    // This JWT is newer than the stream's, so both have expired afterward.
     assert.equal((await (await loginWithExpiredJwt()).get("/account")).status, 200);
     assert.equal(stream.closed, false);
     stream.destroy();
   });
 
-  test("late answer keeps the cookie of a newer login", async () => {
+  test("a late response doesn't delete a newer login's cookie", async () => {
     const browser = await login("ada");
     const old = { cookie: `session=${browser.cookies.get("session") ?? ""}` };
     await cluster.revoke({ user_id: "ada" });
@@ -101,7 +99,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     assert.equal((await browser.get("/account")).status, 200);
   });
 
-  test("dead cookie and foreign JWT cost no further requests", async () => {
+  test("a revoked cookie and another application's JWT cause only one node request", async () => {
     const { session_token } = await cluster.client.start({ user_id: "gone" });
     const { session_jwt } = await cluster.client.start({ user_id: "gone", audience: ["billing"] });
     await cluster.revoke({ session_token });
@@ -111,7 +109,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     assert.equal(proxy.authenticateCount() - before, 1);
   });
 
-  test("login at an older node ends the earlier session", async () => {
+  test("a login revokes the previous session if the node doesn't support replaces_token", async () => {
     const browser = await login("eve");
     const session_token = browser.cookies.get("session") ?? "";
     proxy.rejectOnce("/v1/sessions");
@@ -120,7 +118,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     assert.equal((await browser.get("/account")).status, 200);
   });
 
-  test("new role counts at once in this process", async () => {
+  test("a claim change applies immediately in the same process", async () => {
     const browser = await login("ada", { claims: { role: "buyer" } });
     assert.match((await browser.get("/account")).text, /"role":"buyer"/);
     action = (session) => session.change({ claims: { role: "admin" } });
@@ -128,7 +126,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     assert.match((await browser.get("/account")).text, /"role":"admin"/);
   });
 
-  test("session that outlives its response follows the cluster", async () => {
+  test("a session retained after its response reflects changes and revocations", async () => {
     const browser = await login("kim", { claims: { role: "admin" } });
     const retained: RequestSession[] = [];
     action = (session) => void retained.push(session);
@@ -145,13 +143,13 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     for (const session of retained) assert.throws(() => { session.require(); }, { code: "session_revoked" });
   });
 
-  test("refused key of an own client is 500", async () => {
+  test("a rejected API key in the application's own client returns 500", async () => {
     action = () => new Client({ nodes: cluster.urls, apiKey: "cfk_wrong" }).revoke({ user_id: "ada" });
     const { status, headers } = await new Browser(shop.url).get("/do");
     assert.deepEqual([status, headers["curfew-node-status"]], [500, undefined]);
   });
 
-  test("application with an audience of its own accepts its logins", async () => {
+  test("an application with a custom audience accepts its own logins", async () => {
     const billing = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, audience: "billing" });
     try {
       await billing.verifier.ready();
@@ -166,7 +164,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     }
   });
 
-  test("login says that the audience of the application is not set", async () => {
+  test("login reports a missing audience setting", async () => {
     const headers = { authorization: `Bearer ${cluster.apiKey}`, "content-type": "application/json" };
     const added = await fetch(`${cluster.adminUrl}/admin/v1/applications`, { method: "POST", headers, body: '{"name":"forum"}' });
     const { key } = (await added.json()) as { key: string };
@@ -179,7 +177,7 @@ describe("sessions of a web application", { skip: missingBinary, timeout: 60_000
     }
   });
 
-  test("visitor with a basket keeps the cookie", async () => {
+  test("an anonymous session keeps its cookie", async () => {
     const { session_token } = await cluster.client.start({});
     const browser = new Browser(shop.url);
     browser.cookies.set("session", session_token);

@@ -1,4 +1,4 @@
-/** Streams end with their session. */
+/** Tests that streams close when their session ends. */
 import assert from "node:assert/strict";
 import type { IncomingMessage } from "node:http";
 import { after, before, describe, mock, test } from "node:test";
@@ -49,7 +49,7 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     return browser;
   }
 
-  test("logout ends the streams of the session, but not its own response", async () => {
+  test("logout closes the session's streams but not its own response", async () => {
     const browser = await login();
     const streams = await Promise.all([browser.open("GET", "/events"), browser.open("GET", "/download")]);
     const other = await (await login()).open("GET", "/events");
@@ -59,7 +59,7 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     other.destroy();
   });
 
-  test("streams of the Fetch API end with their session", async () => {
+  test("Fetch API streams close when their session is revoked", async () => {
     const { session_token } = await cluster.client.start({ user_id: "eve" });
     const request = new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } });
     const open = async (type: string): Promise<{ read: () => Promise<boolean>; wasCancelled: () => boolean }> => {
@@ -86,12 +86,12 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     assert.deepEqual([events.wasCancelled(), download.wasCancelled()], [true, true]);
   });
 
-  test("stream ends when the lifetime of its session is over", async () => {
+  test("a stream closes when its session expires", async () => {
     const events = await (await login("?ttl=3")).open("GET", "/events");
     await waitForClose(events);
   });
 
-  test("slow clock extends no stream, and makes no login recent", async (t) => {
+  test("a slow wall clock affects neither stream expiration nor login age", async (t) => {
     const now = Date.now.bind(Date);
     t.mock.method(Date, "now", () => now() - 3_600_000);
     const factors = [{ method: "pwd" }];
@@ -123,7 +123,7 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
   });
 });
 
-/** Resolves when the connection of a response is over, in whichever way. */
+/** Resolves when the response closes, even with an error. */
 function waitForClose(response: IncomingMessage): Promise<void> {
   response.on("error", () => undefined).resume();
   return new Promise((resolve) => response.on("close", resolve));

@@ -1,4 +1,4 @@
-/** The stand-in, and with it what clients/suite cannot see of the adapters. */
+/** Tests the fake cluster, and adapter behavior that clients/suite can't observe. */
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -18,7 +18,7 @@ beforeEach(() => {
   cluster.reset();
 });
 
-test("what a test does to the cluster counts at once", async () => {
+test("changes to the fake cluster take effect immediately", async () => {
   const app = fastify();
   await app.register(forFastify.curfew, { audience: "shop", cookie: "sid" });
   app.get("/", { preHandler: forFastify.requireLogin({ acr: "aal2" }) }, (request) => request.curfew.claims?.role);
@@ -42,7 +42,7 @@ test("what a test does to the cluster counts at once", async () => {
   await app.close();
 });
 
-test("verifier and client use the stand-in", async () => {
+test("Verifier and Client use the fake cluster", async () => {
   const verifier = new Verifier();
   const client = new Client();
   const ada = cluster.login("ada");
@@ -57,14 +57,14 @@ test("verifier and client use the stand-in", async () => {
   await assert.rejects(client.revoke({ user_id: "ada", dry_run: true }), { code: "not_in_stand_in" });
 });
 
-test("stand-in refuses production, and a late import", () => {
+test("importing curfew/testing fails in production or after a real client is created", () => {
   const run = (program: string, env = {}): string => spawnSync(process.execPath, ["-e", program], { env, encoding: "utf8" }).stderr;
   assert.match(run('require("./build/src/testing.js")', { NODE_ENV: "production" }), /does not run with NODE_ENV=production/);
   const late = 'new (require("./build/src/index.js").Client)({ apiKey: "cfk_1", nodes: "http://127.0.0.1:1" }); require("./build/src/testing.js")';
   assert.match(run(late), /already uses a real cluster/);
 });
 
-test("no guard takes a text, a list or a request", () => {
+test("every guard rejects invalid options", () => {
   for (const guard of [forExpress.requireLogin, forFastify.requireLogin, forNest.requireLogin, protect]) {
     for (const options of ["admin", ["admin"], null, new Request("http://localhost/"), { loginPage: true }, { maxAgeSeconds: Number.NaN }]) {
       assert.throws(() => guard(options as never), { name: "SettingsError" });
@@ -72,7 +72,7 @@ test("no guard takes a text, a list or a request", () => {
   }
 });
 
-test("error that a framework takes for a crash is mended", async () => {
+test("a framework's 500 response is replaced with the Curfew error that caused it", async () => {
   const response = await new Sessions().fetch(new Request("http://localhost/"), (session) => {
     assert.throws(() => { session.require(); });
     return new Response("Internal Error", { status: 500, headers: { "content-length": "14", "x-own": "stays" } });
@@ -80,7 +80,7 @@ test("error that a framework takes for a crash is mended", async () => {
   assert.deepEqual([response.status, ...["www-authenticate", "content-length", "x-own"].map((name) => response.headers.get(name))], [401, "Bearer", null, "stays"]);
 });
 
-test("WebSocket behind fetch fails its check after a revocation", async () => {
+test("require throws for a Fetch API WebSocket after a revocation", async () => {
   const request = new Request("http://localhost/", { headers: { ...cluster.login("ada").headers, upgrade: "websocket" } });
   let check = (): void => undefined;
   await new Sessions().fetch(request, (session) => {
@@ -92,7 +92,7 @@ test("WebSocket behind fetch fails its check after a revocation", async () => {
   assert.throws(check, { code: "session_revoked" });
 });
 
-test("session fails its check after its JWT expired", async (t) => {
+test("require throws for a retained session after its JWT expires", async (t) => {
   let check = (): void => undefined;
   await new Sessions().fetch(new Request("http://localhost/", { headers: cluster.login("ada").headers }), (session) => {
     check = session.require.bind(session);
@@ -103,7 +103,7 @@ test("session fails its check after its JWT expired", async (t) => {
   assert.throws(check, { code: "token_expired" });
 });
 
-test("unknown argument logs nobody out", async () => {
+test("invalid arguments throw without logging out the user", async () => {
   const ada = cluster.login("ada");
   const session = await new Sessions().open(new Request("http://localhost/", { headers: ada.headers }));
   const methods = session as unknown as Record<keyof RequestSession, (argument: unknown) => Promise<void>>;
@@ -115,7 +115,7 @@ test("unknown argument logs nobody out", async () => {
   assert.equal(cluster.isLoggedIn(ada), true);
 });
 
-test("refusals have a code for GraphQL", async () => {
+test("errors include a GraphQL error code", async () => {
   const curfew = await new Sessions().open(new Request("http://localhost/"));
   const context = { getType: () => "graphql", getArgByIndex: () => ({ req: { curfew, headers: {} } }) };
   assert.throws(() => forNest.requireLogin().canActivate(context as never), { extensions: { code: "UNAUTHENTICATED" } });
@@ -124,14 +124,14 @@ test("refusals have a code for GraphQL", async () => {
   await assert.rejects(curfew.login("ada"), { extensions: { code: "SERVICE_UNAVAILABLE" } });
 });
 
-test("image of another site cannot log the user out", async () => {
+test("a cross-site image request can't log out the user", async () => {
   const ada = cluster.login("ada");
   const request = new Request("https://shop.example/", { headers: { ...ada.headers, "sec-fetch-site": "cross-site", "sec-fetch-mode": "no-cors" } });
   const response = await new Sessions({ sameSite: "none" }).fetch(request, (session) => session.logout().then(() => new Response(null)));
   assert.deepEqual([response.status, cluster.isLoggedIn(ada)], [403, true]);
 });
 
-test("download over HTTP/2 breaks with an error", async () => {
+test("an HTTP/2 download fails when its session is revoked", async () => {
   const sessions = new Sessions();
   const server = createServer((request, response) => void sessions.handle(request as never, response as never, () => response.write("part 1")));
   await once(server.listen(0, "127.0.0.1"), "listening");

@@ -7,17 +7,16 @@ import { isInteger, isIntegerLiteral, parseStrictObject } from "../tokens/json.j
 import { isSessionId } from "../tokens/jwt.js";
 import type { Revocation } from "../memory.js";
 
-/** A message that cannot be used. */
 export class InvalidMessage extends Error {}
 
-/** What a node reports about its own freshness. */
+/** A node's report of its own freshness. */
 export interface FreshnessFields extends Heartbeat {
   readonly index: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
-/** A place in the log of a cluster. */
+/** A position in a cluster's log. */
 export interface Position {
   readonly cluster: string;
   readonly index: number;
@@ -61,11 +60,11 @@ export class Message {
     return value === null || isInteger(value) ? value : this.#throwInvalid(name, "an integer");
   }
 
-  /** A time, in milliseconds since the Unix epoch. */
+  /** Parses a timestamp field into milliseconds since the Unix epoch. */
   time(name: string): number {
     const [, seconds = "", day, fraction = ""] = TIME.exec(this.string(name)) ?? [];
     const date = new Date(`${seconds}Z`);
-    // `Date` reads 30 February as a day in March.
+    // `Date` would roll an invalid date, such as February 30, into the next month.
     if (date.getUTCDate() !== Number(day) || date.getTime() < 0) return this.#throwInvalid(name, "a time");
     return date.getTime() + Number(fraction.padEnd(3, "0"));
   }
@@ -97,7 +96,7 @@ export class Message {
   #revocation(): Revocation {
     const retentionMs = this.time("until") - this.time("at");
     if (retentionMs < 0) return this.#throwInvalid("until", "a time after `at`");
-    // These have their types even if the scope does not need them.
+    // Validate these fields even if the scope doesn't use them.
     for (const name of ["session_id", "user_id", "except_session_id", "kid", "reason"]) this.optionalString(name);
     for (const name of ["index", "rev_below"]) this.#optionalInteger(name);
     const scope = this.string("scope");
@@ -127,7 +126,7 @@ export class Message {
   }
 }
 
-/** Reads a position, such as `7f3ac210.4711`. */
+/** Parses a position such as `7f3ac210.4711`. */
 export function parsePosition(text: string): Position {
   const [, cluster, index = ""] = POSITION.exec(text) ?? [];
   if (cluster === undefined || !isIntegerLiteral(index)) throw new InvalidMessage("a position is not a cluster id, a dot and a log index");

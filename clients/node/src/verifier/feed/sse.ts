@@ -3,34 +3,31 @@
  */
 import { isUtf8 } from "../../builtins.js";
 
-/** The largest event that is read, in bytes: all its lines, without their ends. No node sends a larger one. */
+/** Excludes line terminators. Nodes never send a larger event. */
 const EVENT_MAX_BYTES = 1024 * 1024;
 const LF = 0x0a;
 const CR = 0x0d;
 
-/** One event. */
 export interface ServerEvent {
   readonly name: string;
   readonly data: string;
   readonly id: string | null;
 }
 
-/** The stream cannot be read, so nothing after this may count. */
+/** The stream is malformed, and the rest of it must be discarded. */
 export class InvalidStream extends Error {}
 
 export class EventParser {
-  /** The pieces of the line that is still incomplete. */
   #lineChunks: Buffer[] = [];
-  /** How many bytes the incomplete event has so far. */
   #eventBytes = 0;
-  /** A line feed after a carriage return belongs to the same line end. */
+  /** Lets a CRLF span two chunks. */
   #isAfterCr = false;
   #isFirstLine = true;
   #name = "";
   #data: string[] = [];
   #id: string | null = null;
 
-  /** Returns the events that these bytes complete, one by one. Throws {@link InvalidStream}. */
+  /** Yields each event that this chunk completes. Throws {@link InvalidStream}. */
   *read(bytes: Buffer): Generator<ServerEvent, void, undefined> {
     let start = 0;
     for (let index = 0; index < bytes.length; index++) {
@@ -52,7 +49,7 @@ export class EventParser {
     if (chunk.length === 0) return;
     this.#eventBytes += chunk.length;
     if (this.#eventBytes > EVENT_MAX_BYTES) throw new InvalidStream(`an event is longer than ${EVENT_MAX_BYTES} bytes`);
-    // A copy, so that a short rest does not keep a whole network buffer.
+    // Copy the chunk, so that a small slice doesn't retain the entire network buffer.
     this.#lineChunks.push(Buffer.from(chunk));
   }
 
@@ -72,7 +69,7 @@ export class EventParser {
     return null;
   }
 
-  /** An event without data is none. */
+  /** Returns `null` for an event without data. */
   #endEvent(): ServerEvent | null {
     const event = this.#data.length === 0 ? null : { name: this.#name, data: this.#data.join("\n"), id: this.#id };
     this.#name = "";

@@ -1,6 +1,6 @@
 import type { ClockReading } from "../clock.js";
 
-/** How urgent an acknowledgement is: `now` if a confirmation waits for it. */
+/** The urgency is `now` if a confirmation is waiting for the acknowledgment. */
 export type AckUrgency = "no" | "soon" | "now";
 
 interface Hello {
@@ -8,22 +8,22 @@ interface Hello {
   readonly cluster: string;
   readonly heartbeatMs: number;
   readonly boot: string;
-  /** When the request left whose response is the newest anchor of this node. */
+  /** The send time of the request that produced this node's latest clock anchor. */
   readonly anchoredAt: ClockReading | null;
 }
 
-/** The stream that is open: what the node has said on it, and what was acknowledged. */
+/** Tracks which log indexes have been received and acknowledged on the open stream. */
 export class StreamState {
   readonly subscriber: string;
   readonly cluster: string;
   readonly heartbeatMs: number;
   readonly #boot: string;
   #anchoredAt: ClockReading | null;
-  /** When a message of this stream last left the verifier fresh: our clock, in microseconds. */
+  /** The monotonic time at which this stream last renewed the lease. */
   renewedUs = 0;
-  /** Whether the last heartbeat left the verifier fresh. */
+  /** Whether the last heartbeat granted a valid lease. */
   isFresh = false;
-  /** The last log index that has revocations, and the last one of any message, each with the time since when it holds. */
+  /** `#applied` is the latest index that needs an acknowledgment. `#reached` also advances with heartbeats. */
   #applied: { index: number; since: ClockReading };
   #reached: { index: number; since: ClockReading };
   #confirmIndex = 0;
@@ -45,36 +45,35 @@ export class StreamState {
     return this.#applied.index > this.#ackedIndex ? "soon" : "no";
   }
 
-  /** A heartbeat has arrived. */
   onHeartbeat(isFresh: boolean, now: ClockReading): void {
     this.isFresh = isFresh;
     if (isFresh) this.renewedUs = now.bootUs;
   }
 
-  /** Everything up to this index is known. */
+  /** Records that all events up to this index have arrived. */
   advanceTo(index: number, now: ClockReading): void {
     if (index > this.#reached.index) this.#reached = { index, since: now };
   }
 
-  /** The revocations of this index are stored. */
+  /** Records that the revocations at this index are stored. */
   markApplied(index: number, now: ClockReading): void {
     this.advanceTo(index, now);
     if (index > this.#applied.index) this.#applied = { index, since: now };
   }
 
-  /** A caller waits until all verifiers have applied this index. */
+  /** Records that a caller is waiting for all verifiers to apply this index. */
   onConfirm(index: number, now: ClockReading): void {
     this.markApplied(index, now);
     this.#confirmIndex = Math.max(this.#confirmIndex, index);
   }
 
-  /** The gap before this moment is filled. */
+  /** Resets the timestamps, because revocations were missing until the list was complete. */
   onListComplete(now: ClockReading): void {
     this.#applied = { index: this.#applied.index, since: now };
     this.#reached = { index: this.#reached.index, since: now };
   }
 
-  /** Begins an acknowledgement, unless one is running. */
+  /** Returns the acknowledgment to send, or `null` if one is already in flight. */
   beginAck(now: ClockReading): { subscriber: string; index: number; held_ms: number } | null {
     if (this.#pendingAckIndex !== null) return null;
     const { index, since } = this.ackUrgency === "no" ? this.#reached : this.#applied;
@@ -82,7 +81,7 @@ export class StreamState {
     return { subscriber: this.subscriber, index, held_ms: Math.floor((now.bootUs - since.bootUs) / 1000) };
   }
 
-  /** Ends the running acknowledgement, and returns its index. */
+  /** Clears the in-flight acknowledgment and returns its index. */
   endAck(): number | null {
     const index = this.#pendingAckIndex;
     this.#pendingAckIndex = null;
@@ -94,7 +93,7 @@ export class StreamState {
     if (boot === this.#boot) this.#anchoredAt = sentAt;
   }
 
-  /** The age of the newest anchor of this node, in microseconds; infinite without one. */
+  /** Returns the age of this node's latest anchor, or `Infinity` if it has no valid one. */
   anchorAgeUs(now: ClockReading): number {
     return this.#anchoredAt?.jumps === now.jumps ? now.bootUs - this.#anchoredAt.bootUs : Infinity;
   }

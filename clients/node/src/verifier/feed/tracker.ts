@@ -1,9 +1,10 @@
 /**
  * Processes messages from the nodes and calls the core in the required order. It performs no I/O.
  *
- * - Only `hello` and heartbeats renew the lease, and only after every earlier revocation is stored.
- * - The full list must be fetched at startup, after `resync`, after the cluster changes, and after the memory was full.
- *   Until the list is complete, revocations are stored, but the lease is not renewed and nothing is acknowledged.
+ * Only `hello` and heartbeats renew the lease, and only after every earlier revocation is stored.
+ *
+ * The full revocation list must be fetched at startup, after `resync`, after the cluster changes, and after the store
+ * overflows. Until it is complete, revocations are stored, but the lease is not renewed and nothing is acknowledged.
  */
 import type { ClockReading } from "../clock.js";
 import type { Core } from "../core.js";
@@ -13,36 +14,28 @@ import { Message, parsePosition, InvalidMessage, type Position, type FreshnessFi
 import { EventParser, type ServerEvent } from "./sse.js";
 import { StreamState, type AckUrgency } from "./stream.js";
 
-/** How many nonces may wait for a response. Beyond that, the oldest becomes invalid. */
+/** Beyond this limit, the oldest nonce is evicted. */
 const MAX_PENDING_NONCES = 8;
-/**
- * A longer heartbeat interval counts as this one, in milliseconds. Timers are derived from it, and overflow at 2^31.
- */
+/** Caps the heartbeat interval, because timers derived from it overflow at 2^31 ms. */
 const HEARTBEAT_MAX_MS = 20_000;
 
-/** What those who watch sessions must know. */
+/** Receives the feed events that affect session watches. */
 export interface FeedListener {
-  /** Revocations have arrived. */
   onRevocations(revocations: readonly Revocation[]): void;
-  /** The list is complete. A revocation from before that is not in it will never arrive. */
+  /** An earlier revocation that is missing from the complete list will never arrive. */
   onListComplete(): void;
-  /** Everything that was known belongs to another cluster. */
+  /** Called when the cluster ID changes, which invalidates all previous state. */
   onClusterChange(): void;
 }
 
-/** What must happen after some bytes of the stream. */
 export interface ReadResult {
-  /** How many events the bytes completed. */
   eventCount: number;
-  /** Whether one was a heartbeat. */
   hasHeartbeat: boolean;
-  /** Whether a heartbeat left the verifier fresh. A `hello` does not count: it says nothing about later heartbeats. */
+  /** Whether a heartbeat renewed the lease. A `hello` is excluded, because it doesn't show that heartbeats will. */
   renewed: boolean;
-  /** Whether to fetch the keys. */
   keysChanged: boolean;
 }
 
-/** An acknowledgement to send. */
 export interface AckRequest {
   readonly subscriber: string;
   readonly index: number;
@@ -54,14 +47,14 @@ export class Tracker {
   readonly #listener: FeedListener | null;
   #parser = new EventParser();
   readonly #anchors = new Anchors();
-  /** The nonces that wait for a response, and when each request left. */
+  /** Maps each outstanding nonce to its request's send time. */
   readonly #pendingNonces = new Map<string, ClockReading>();
   #cluster: string | null = null;
-  /** The id of the last event that had one. */
+  /** The most recent event ID. */
   #position: Position | null = null;
-  /** The log index that the list must reach. `null`: the list is complete. */
+  /** The log index that the revocation list must reach, or `null` if the list is complete. */
   #requiredListIndex: number | null = 0;
-  /** The cluster of a list that is incomplete so far. */
+  /** The cluster ID of a partially fetched list. */
   #listCluster: string | null = null;
   #isFull = false;
   #stream: StreamState | null = null;
@@ -76,12 +69,12 @@ export class Tracker {
     return this.#stream;
   }
 
-  /** Whether the whole list must be fetched. */
+  /** Whether the full revocation list must be fetched. */
   get needsList(): boolean {
     return this.#requiredListIndex !== null;
   }
 
-  /** Whether the list is needed because the memory was full. Then it helps to wait first. */
+  /** Whether the store overflowed. If so, wait for entries to expire before fetching the list. */
   get isFull(): boolean {
     return this.#isFull;
   }
@@ -91,32 +84,31 @@ export class Tracker {
     return this.needsList ? null : this.#position;
   }
 
-  /** How urgent an acknowledgement is. */
   get ackUrgency(): AckUrgency {
     return this.needsList ? "no" : (this.#stream?.ackUrgency ?? "no");
   }
 
-  /** Call this before a request with this nonce leaves. */
+  /** Must be called before the request is sent. */
   registerNonce(nonce: string): void {
     const [oldest] = this.#pendingNonces.keys();
     if (this.#pendingNonces.size >= MAX_PENDING_NONCES && oldest !== undefined) this.#pendingNonces.delete(oldest);
     this.#pendingNonces.set(nonce, this.#core.clock.read());
   }
 
-  /** The response to the request of a new stream has begun, or the stream has ended. */
+  /** Resets per-stream state when a stream opens or closes. */
   reset(): void {
     this.#parser = new EventParser();
     this.#stream = null;
     if (this.needsList) this.#position = null;
   }
 
-  /** A node could not use the position. */
+  /** Forces a full list fetch after a node rejects the position. */
   clearPosition(): void {
     this.#position = null;
     this.#requiredListIndex ??= 0;
   }
 
-  /** Processes bytes of the stream. Throws if they cannot be read: then leave the stream. */
+  /** Processes a chunk of the stream. If this throws, the caller must disconnect. */
   read(bytes: Buffer): ReadResult {
     const result: ReadResult = { eventCount: 0, hasHeartbeat: false, renewed: false, keysChanged: false };
     try {
@@ -167,7 +159,6 @@ export class Tracker {
     this.#updateLease(freshness, now);
   }
 
-  /** Renews the lease by what a node says about its own freshness. */
   #updateLease(freshness: FreshnessFields, now: ClockReading): void {
     this.#core.observeClusterTime(freshness.nowMs, now);
     const lease = this.needsList ? null : this.#anchors.computeLease(freshness, now);
@@ -192,14 +183,14 @@ export class Tracker {
   #handleResync(position: Position): void {
     if (position.cluster !== this.#cluster) throw new InvalidMessage("a resync is from a different cluster than the hello");
     this.#core.allowTimeReset();
-    // The response to an earlier request may still have the old time.
+    // Discard pending nonces, because their responses may report the time from before a clock reset.
     this.#pendingNonces.clear();
     this.#position = null;
     this.#listCluster = null;
     this.#requiredListIndex = Math.max(this.#requiredListIndex ?? 0, position.index);
   }
 
-  /** Notes the cluster of the next messages. If it has changed, what was known is of no use. */
+  /** Discards all state if the cluster ID has changed. */
   #setCluster(cluster: string): void {
     const previous = this.#cluster;
     this.#cluster = cluster;
@@ -212,7 +203,7 @@ export class Tracker {
     this.#listener?.onClusterChange();
   }
 
-  /** Processes a page of the list. Returns the cursor of the next page. Throws if the list must begin again. */
+  /** Returns the next page's cursor. If this throws, the caller must restart from the first page. */
   handleListPage(body: Buffer): string | null {
     const listCluster = this.#listCluster;
     this.#listCluster = null;
@@ -244,12 +235,12 @@ export class Tracker {
     this.#listener?.onListComplete();
   }
 
-  /** Begins an acknowledgement. Returns `null` while none may be sent. */
+  /** Returns the acknowledgment to send, or `null` if none may be sent yet. */
   beginAck(): AckRequest | null {
     return this.needsList ? null : (this.#stream?.beginAck(this.#core.clock.read()) ?? null);
   }
 
-  /** Processes the response to an acknowledgement; `null` if there is none. Returns whether it counts. */
+  /** Returns whether the acknowledgment succeeded. `body` is `null` if the request failed. */
   handleAckResponse(body: Buffer | null): boolean {
     const index = this.#stream?.endAck() ?? null;
     if (body === null) return false;
@@ -261,7 +252,7 @@ export class Tracker {
     return true;
   }
 
-  /** Stores an anchor if the response echoes an open nonce. Returns when its request left, or `null`. */
+  /** Adds an anchor if the response echoes a pending nonce. Returns the request's send time, or `null`. */
   #consumeNonce(nonce: string | null, freshness: FreshnessFields): ClockReading | null {
     const sentAt = this.#pendingNonces.get(nonce ?? "");
     this.#pendingNonces.delete(nonce ?? "");

@@ -2,21 +2,20 @@ import { HttpClient, NodeError, type HttpResponse } from "../../http/http.js";
 import type { ResolvedSettings } from "../../settings.js";
 import type { IncomingMessage } from "node:http";
 
-/** How long a node may take for the head of a response, or for a short one, in milliseconds. */
+/** For a stream, the timeout applies only to the response headers. */
 const TIMEOUT_MS = 3_000;
 const LIST_MAX_BYTES = 16 * 1024 * 1024;
 
-/** A node has refused the API key. */
 export class ApiKeyRejected extends NodeError {
   constructor(readonly status: number) {
     super(status === 403 ? "the API key lacks the scope revocations:read" : "the API key is not valid");
   }
 }
 
-/** A node could not use the request, perhaps because of the position in it. */
+/** The node returned 400, possibly because the requested position is invalid. */
 export class BadRequest extends NodeError {}
 
-/** The requests of a verifier to one node. */
+/** The verifier's HTTP client for the revocation feed and key endpoints. */
 export class FeedClient {
   readonly #http: HttpClient;
   readonly #apiKey: string;
@@ -32,19 +31,19 @@ export class FeedClient {
     this.#http.close();
   }
 
-  /** Reads a public document. */
+  /** Sends an unauthenticated GET request. */
   async getPublic(node: URL, path: string, maxBytes: number): Promise<HttpResponse> {
     const headers = { "cache-control": "no-cache" };
     return checkStatus(await this.#http.send({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes));
   }
 
-  /** Reads a page of the list of revocations. */
+  /** Fetches one page of the revocation list. */
   async list(node: URL, query: Readonly<Record<string, string>>, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
     const path = withQuery("/v1/revocations", query);
     return checkStatus(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body;
   }
 
-  /** Opens the stream of revocations. */
+  /** Opens the revocation stream. */
   async stream(node: URL, query: Readonly<Record<string, string>>): Promise<IncomingMessage> {
     const path = withQuery("/v1/revocations/stream", query);
     const response = await this.#http.open({ node, path, headers: this.#headers(), timeoutMs: TIMEOUT_MS, signal: this.#signal });
@@ -57,7 +56,6 @@ export class FeedClient {
     return response;
   }
 
-  /** Acknowledges revocations. */
   async acknowledge(node: URL, body: object): Promise<Buffer> {
     const headers = { ...this.#headers(), "content-type": "application/json" };
     const request = { node, path: "/v1/revocations/ack", method: "POST", headers, body: JSON.stringify(body) };
@@ -68,7 +66,7 @@ export class FeedClient {
     return {
       authorization: `Bearer ${this.#apiKey}`,
       "cache-control": "no-cache",
-      // The scopes that this verifier knows. A node sends no others.
+      // Nodes send only the revocation scopes listed here.
       "curfew-scopes": "session, user, all, key, change",
     };
   }

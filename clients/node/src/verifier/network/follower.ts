@@ -7,16 +7,13 @@ import { ResyncRequired, StaleNode, Subscription, type FeedContext } from "./sub
 import type { ReadResult } from "../feed/tracker.js";
 import { newNonce, WakeableTimer } from "./wait.js";
 
-/** A node keeps at most 2,000,000 revocations. */
+/** Enough for a node's limit of 2,000,000 revocations. */
 const PAGES_MAX = 10_000;
-/** How long to wait for room in the memory before the list is fetched again, in milliseconds. */
+/** Gives stored revocations time to expire before the list is fetched again. */
 const STORE_FULL_DELAY_MS = 10_000;
 
-/** What the follower tells the verifier. */
 export interface FollowerEvents {
-  /** The stream of a node has begun. */
   onConnect(): void;
-  /** A node was left, for this reason. */
   onDisconnect(error: Error): void;
 }
 
@@ -25,7 +22,7 @@ export class Follower {
   readonly #signal: AbortSignal;
   readonly #events: FollowerEvents;
   readonly nodes: NodeSelector;
-  /** How many nodes in a row did not keep the verifier fresh. */
+  /** The number of consecutive nodes that failed to keep the verifier fresh. */
   #staleNodeCount = 0;
   /** The node whose stream is open. */
   currentNode: URL | null = null;
@@ -37,7 +34,7 @@ export class Follower {
     this.nodes = new NodeSelector(nodes);
   }
 
-  /** Follows the nodes until the signal ends it. */
+  /** Runs until the signal aborts. */
   async run(): Promise<void> {
     const timer = new WakeableTimer();
     while (!this.#signal.aborted) {
@@ -69,7 +66,7 @@ export class Follower {
     if (result.renewed) this.#staleNodeCount = 0;
   }
 
-  /** Follows a node, and returns why that has ended. */
+  /** Follows a node until the stream closes, and returns the reason. */
   async #follow(node: URL): Promise<Error> {
     const { tracker, client } = this.#feed;
     if (tracker.needsList) await this.#fetchList(node);
@@ -91,7 +88,7 @@ export class Follower {
     throw new NodeError("its list of revocations has too many pages");
   }
 
-  /** A new nonce, for a request that leaves now. */
+  /** Call this immediately before sending the request. */
   #registerNonce(): string {
     const nonce = newNonce();
     this.#feed.tracker.registerNonce(nonce);

@@ -1,4 +1,4 @@
-/** Fetches the public keys of the cluster: at the start, when they have changed, and every five minutes. */
+/** Fetches the cluster's public keys at startup, when they change, and at least every five minutes. */
 import type { FeedClient } from "./caller.js";
 import type { Core } from "../core.js";
 import { JWKS_MAX_BYTES, parseJwks } from "../tokens/keys.js";
@@ -6,16 +6,15 @@ import { Message } from "../feed/messages.js";
 import { withJitter, WakeableTimer } from "./wait.js";
 
 const REFRESH_INTERVAL_MS = 300_000;
-/** The pauses after a failure, in milliseconds. They double with every further failure. */
 const BACKOFF_MS = { min: 200, max: 5_000 };
 
-/** What became of a fetch. `outdated`: the keys have changed meanwhile. `stale`: the node may lack some. */
+/** `outdated` means that the keys changed during the fetch. `stale` means that the node may be missing keys. */
 type FetchOutcome = "current" | "outdated" | "stale" | "nothing";
 
 export class KeyRefresher {
   readonly #core: Core;
   readonly #client: FeedClient;
-  /** The nodes to ask, the best one first. */
+  /** Returns the nodes in order of preference. */
   readonly #nodes: () => readonly URL[];
   /** Whether to ask the nodes for the issuer too. */
   readonly #needsIssuer: boolean;
@@ -30,17 +29,17 @@ export class KeyRefresher {
     this.#onChange = onChange;
   }
 
-  /** Fetches the keys now if they are due. */
+  /** Starts a fetch immediately if one is due. */
   wake(): void {
     if (this.#core.keyFetch.isDue) this.#timer.wake();
   }
 
-  /** A node can be reached. Without any key, the verifier refuses every JWT, so try again at once. */
+  /** Skips the backoff if the verifier has no keys, because it rejects every JWT until it does. */
   onConnect(): void {
     if (!this.#core.hasKeys) this.#timer.wake();
   }
 
-  /** Keeps the keys until the signal ends it. */
+  /** Runs until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
     let failures = 0;
     while (!signal.aborted) {
@@ -64,7 +63,7 @@ export class KeyRefresher {
         if (headers["curfew-stale"] === "true") staleJwks = body;
         else if (this.#trySetKeys(body)) return "current";
       } catch {
-        // The next node may do better.
+        // Try the next node.
       }
     }
     return staleJwks !== null && !this.#core.hasKeys && this.#trySetKeys(staleJwks) ? "stale" : "nothing";

@@ -1,57 +1,54 @@
-/** Decides which node to follow, and how long to wait before the next one. */
+/** Selects the node to follow and the delay before reconnecting. */
 import { withJitter } from "./wait.js";
 
-/** The longest pause while the other nodes are tried once, in milliseconds. */
+/** The maximum delay until every node has been tried once. */
 const FIRST_ROUND_DELAY_MS = 50;
-/** The pauses after each node has failed once. They double with every further failure. */
+/** Applies after every node has failed. */
 const FAILURE_BACKOFF_MS = { min: 100, max: 1_000 };
-/** The pauses after each node has refused the API key. */
+/** Applies after every node has rejected the API key. */
 const REJECTION_BACKOFF_MS = { min: 10_000, max: 60_000 };
-/** The verifier looks for a better node after three missing heartbeats, but not before this time, in milliseconds. */
 export const MIN_HEARTBEAT_TIMEOUT_MS = 1_000;
-/** How late any heartbeat may be, in milliseconds. */
+/** A heartbeat can always be this late without causing a timeout. */
 const HEARTBEAT_GRACE_MS = 500;
 
-/** Why the verifier leaves a node. */
 export type DisconnectReason = "failed" | "rejected" | "not_fresh" | "list_needed";
 
 export class NodeSelector {
   readonly #nodes: readonly URL[];
   #index = 0;
-  /** The node to follow next, if it is known to be better than the current one. */
+  /** The node to follow next, if a probe found a fresher one. */
   #preferredIndex: number | null = null;
   #failures = 0;
   #rejections = 0;
 
-  /** A random order, so that not all verifiers follow the same node. */
+  /** Shuffles the nodes to spread verifiers across the cluster. */
   constructor(nodes: readonly URL[]) {
     const ranked = nodes.map((node) => ({ node, rank: Math.random() }));
     this.#nodes = ranked.sort((a, b) => a.rank - b.rank).map(({ node }) => node);
   }
 
-  /** All nodes, the current one first. */
+  /** All nodes, starting with the current one. */
   get all(): readonly URL[] {
     const index = this.#index % this.#nodes.length;
     return [...this.#nodes.slice(index), ...this.#nodes.slice(0, index)];
   }
 
-  /** Whether each node has refused the API key. */
+  /** Whether every node has rejected the API key. */
   get isApiKeyRejected(): boolean {
     return this.#rejections >= this.#nodes.length;
   }
 
-  /** Makes this node the next one. */
+  /** Selects this node for the next connection. */
   prefer(node: URL): void {
     this.#preferredIndex = this.#nodes.indexOf(node);
   }
 
-  /** The current node was useful, so earlier failures count no more. */
   resetBackoff(): void {
     this.#failures = 0;
     this.#rejections = 0;
   }
 
-  /** Selects the next node. Returns the pause before it, in milliseconds. */
+  /** Selects the next node and returns the delay before connecting, in milliseconds. */
   next(reason: DisconnectReason): number {
     if (reason === "list_needed") return withJitter(FIRST_ROUND_DELAY_MS);
     this.#index = this.#preferredIndex ?? this.#index + 1;
@@ -68,8 +65,8 @@ export class NodeSelector {
 }
 
 /**
- * How long a node may send nothing that keeps the verifier fresh, in milliseconds. After half of `max_staleness`, the
- * verifier looks for another node, while its lease is still valid.
+ * Returns how long to wait for a lease renewal before probing other nodes. This is normally three heartbeats, capped at
+ * half of `max_staleness` so that probing starts while the lease is still valid.
  */
 export function heartbeatTimeoutMs(heartbeatMs: number, maxStalenessMs: number): number {
   return Math.max(Math.min(Math.max(heartbeatMs * 3, MIN_HEARTBEAT_TIMEOUT_MS), maxStalenessMs / 2), heartbeatMs + HEARTBEAT_GRACE_MS);

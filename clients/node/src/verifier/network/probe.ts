@@ -9,11 +9,11 @@ import type { Core } from "../core.js";
 import { isLeaseValid } from "../freshness.js";
 import { withJitter, WakeableTimer } from "./wait.js";
 
-/** The pause before the nodes are asked, in milliseconds. It doubles with every round in which no node was better. */
+/** Doubles after each round that finds no fresher node. */
 const BACKOFF_MS = { min: 50, max: 4_000 };
-/** How long a node may take to respond, in milliseconds. It doubles with every round without a lease. */
+/** The request timeout, which doubles after each round without a lease. */
 const TIMEOUT_MS = { min: 500, max: 4_000 };
-/** How late a wait may end in a process that has enough processor time, in milliseconds. */
+/** A timer that fires later than this indicates CPU starvation. */
 const MAX_TIMER_LAG_MS = 100;
 /**
  * How far ahead of the verifier a node must be to count as better, and how long the stream then has to recover. The
@@ -21,31 +21,30 @@ const MAX_TIMER_LAG_MS = 100;
  */
 const MARGIN_MS = 250;
 
-/** What a search works with. */
 export interface ProbeContext {
   readonly core: Core;
   readonly client: FeedClient;
-  /** All nodes. The one that is followed is the last. */
+  /** All nodes, with the current one last. */
   readonly nodes: readonly URL[];
-  /** The position of the verifier, if it has one. */
+  /** The verifier's feed position. */
   readonly after: string | null;
 }
 
-/** Returns a better node as soon as there is one, or `null` when the signal ends the search. */
+/** Probes until it finds a fresher node. Returns `null` if the signal aborts. */
 export async function findFresherNode(context: ProbeContext, signal: AbortSignal): Promise<URL | null> {
   const { core, nodes } = context;
   let timeoutMs = TIMEOUT_MS.min;
   for (let delayMs = BACKOFF_MS.min; !signal.aborted; delayMs = Math.min(delayMs * 2, BACKOFF_MS.max)) {
-    // If a wait ends late, this process is the slow one, and more requests or a new stream would only make it slower.
-    // It must still leave a dead node in the end.
+    // A late timer means that this process is overloaded, and probing or reconnecting would add load. Continue anyway at
+    // the maximum backoff, so that the verifier eventually leaves a dead node.
     const shouldContinueAfter = async (ms: number): Promise<boolean> => {
       const dueUs = core.clock.read().bootUs + (ms + MAX_TIMER_LAG_MS) * 1000;
       await new WakeableTimer().wait(ms, signal);
       return !signal.aborted && (core.clock.read().bootUs <= dueUs || delayMs === BACKOFF_MS.max);
     };
     if (!(await shouldContinueAfter(withJitter(delayMs)))) continue;
-    // The followed address counts too: only the connection may be broken, or a load balancer may have other nodes. But
-    // it probably hangs, so it is spared while there is a lease to save.
+    // The current address is a candidate too, because it may be a load balancer or only the connection may have failed. It
+    // is likely to hang, though, so skip it while the lease is still valid.
     const skipCurrent = nodes.length > 1 && remainingLeaseMs(core) !== null;
     const node = await firstFresherNode({ ...context, nodes: skipCurrent ? nodes.slice(0, -1) : nodes }, timeoutMs, signal);
     if (node !== null && (await shouldContinueAfter(Math.min(MARGIN_MS, (remainingLeaseMs(core) ?? Infinity) / 2)))) return node;
@@ -62,8 +61,8 @@ async function firstFresherNode(context: ProbeContext, timeoutMs: number, signal
 }
 
 /**
- * Whether the node knew more than the verifier knows now. Both ages count at the moment of the request: if this process
- * is slow, the response is as late as the heartbeats are. The response renews no lease.
+ * Compares the node's staleness with the verifier's at send time, because an overloaded process receives the response
+ * as late as its heartbeats. The response doesn't renew the lease.
  */
 async function isFresher({ core, client, after }: ProbeContext, node: URL, timeoutMs: number): Promise<boolean> {
   const sentAtUs = core.clock.read().bootUs;

@@ -1,4 +1,4 @@
-/** Reads one stream of revocations until it ends, and acknowledges what arrives. */
+/** Reads one revocation stream and acknowledges its events. */
 import type { IncomingMessage } from "node:http";
 import { NodeError } from "../../http/http.js";
 import type { FeedClient } from "./caller.js";
@@ -9,30 +9,28 @@ import { findFresherNode } from "./probe.js";
 import type { ReadResult, Tracker } from "../feed/tracker.js";
 import { withJitter, newNonce } from "./wait.js";
 
-/** How old the newest anchor may become before another one is needed, in microseconds. */
+/** When the latest anchor reaches this age, an acknowledgment is sent to obtain a new one. */
 const ANCHOR_REFRESH_US = 30_000_000;
-/** An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all. */
+/** The maximum delay for a non-urgent acknowledgment, in heartbeat intervals. */
 const ACK_DELAY_HEARTBEATS = 16;
-/** How much longer than its patience the verifier keeps a silent stream while no node is better, in milliseconds. */
+/** How long a silent stream stays open after the heartbeat timeout if no fresher node is found. */
 const SILENCE_MAX_MS = 30_000;
-/** The pause after a failed acknowledgement, in milliseconds. */
 const ACK_RETRY_DELAY_MS = 1_000;
-/** The longest patience with heartbeats that renew nothing, in milliseconds. */
+/** Caps the backoff for a node whose heartbeats don't renew the lease. */
 const MAX_RENEWAL_TIMEOUT_MS = 8_000;
 
 const SILENT_MESSAGE = "it stopped sending events";
 
-/** The node works, but its heartbeats do not keep the verifier fresh. */
+/** The node is reachable, but its heartbeats don't keep the verifier fresh. */
 export class StaleNode extends NodeError {}
-/** The node cannot send all revocations, so the list must be read again. */
+/** The stream is missing revocations, so the full list must be fetched again. */
 export class ResyncRequired extends NodeError {}
 
-/** What a subscription works with. */
 export interface FeedContext {
   readonly core: Core;
   readonly tracker: Tracker;
   readonly client: FeedClient;
-  /** Called after each piece of the stream. */
+  /** Called after each chunk of the stream. */
   readonly onRead: (result: ReadResult) => void;
 }
 
@@ -42,17 +40,15 @@ export class Subscription {
   readonly #node: URL;
   readonly #response: IncomingMessage;
   readonly #openedUs: number;
-  /** How many nodes in a row did not keep the verifier fresh. The more, the longer it stays with this one. */
+  /** The number of consecutive stale nodes before this one. Each doubles the renewal timeout. */
   readonly #staleNodeCount: number;
-  /** Rings if the node is silent for too long. */
   #silenceTimer: NodeJS.Timeout;
   #timeoutMs = MIN_HEARTBEAT_TIMEOUT_MS;
   #hasReceivedEvent = false;
   #isSilent = false;
-  /** Ends the search for a better node. */
   #probe: AbortController | null = null;
   #ackTimer: NodeJS.Timeout | null = null;
-  /** After a failure, the next acknowledgement waits for its timer, however urgent it is. */
+  /** After a failure, even an urgent acknowledgment waits for the retry delay. */
   #hasAckFailed = false;
   #end: ((error: Error) => void) | null = null;
 
@@ -66,7 +62,7 @@ export class Subscription {
     this.#silenceTimer = this.#startSilenceTimer(this.#timeoutMs);
   }
 
-  /** Reads the stream, and returns why it has ended. */
+  /** Reads the stream until it closes, and returns the reason. */
   async run(signal: AbortSignal): Promise<Error> {
     const abort = (): void => this.#end?.(new NodeError("the verifier was closed"));
     const ended = new Promise<Error>((resolve) => {
@@ -120,7 +116,7 @@ export class Subscription {
   #startSilenceTimer(ms: number): NodeJS.Timeout {
     const onTimeout = (): void => {
       this.#hasReceivedEvent = false;
-      // After a blocked event loop, timers run before the messages that wait are read. `setImmediate` runs after them.
+      // After an event loop stall, timers fire before pending data is read. `setImmediate` runs after that read.
       setImmediate(() => {
         if (!this.#hasReceivedEvent) this.#onSilence();
       });
@@ -139,7 +135,7 @@ export class Subscription {
     this.#probeIfUnhealthy();
   }
 
-  /** Searches for a better node for as long as the stream is silent or does not keep the verifier fresh. */
+  /** Probes other nodes while the stream is silent or lagging, and stops when it recovers. */
   #probeIfUnhealthy(): void {
     if (this.#isSilent || this.#isBehind()) {
       if (this.#probe === null) void this.#switchToFresherNode();
@@ -160,7 +156,7 @@ export class Subscription {
     this.#end(this.#isSilent ? new NodeError(SILENT_MESSAGE) : new StaleNode("it is not up to date"));
   }
 
-  /** Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid. */
+  /** Whether heartbeats have stopped renewing the lease or the node is lagging. The lease may still be valid. */
   #isBehind(): boolean {
     const { core, tracker } = this.#feed;
     const now = core.clock.read();
@@ -207,7 +203,7 @@ export class Subscription {
   }
 }
 
-/** A response that cannot be read is as good as none. */
+/** Treats an invalid response as a failed request. */
 function tryHandleAckResponse(tracker: Tracker, response: Buffer | null): boolean {
   try {
     return tracker.handleAckResponse(response);

@@ -1,21 +1,21 @@
-/** Waits and random numbers. A wait may end late, and decides nothing about freshness. */
+/** Timers and randomness. Timers can fire late, so freshness must never depend on them. */
 import { randomBytes } from "../../builtins.js";
 
-/** A random time between half of a time and all of it, so that many verifiers do not act at the same moment. */
+/** Returns 50% to 100% of a delay, so that verifiers don't act in lockstep. */
 export function withJitter(ms: number): number {
   return ms * (0.5 + Math.random() / 2);
 }
 
-/** 128 random bits. No response can have them that was written before the request. */
+/** Returns 128 random bits. A response that echoes them must have been written after the request. */
 export function newNonce(): string {
   return randomBytes(16).toString("base64url");
 }
 
-/** Waits without keeping the process alive. Returns early if `wake` or `signal` says so. */
+/** A timer that doesn't keep the process alive. */
 export class WakeableTimer {
   #end: (() => void) | null = null;
 
-  /** Waits. Only one wait at a time. */
+  /** Resolves early on `wake` or when the signal aborts. Calls must not overlap. */
   async wait(ms: number, signal: AbortSignal): Promise<void> {
     if (signal.aborted) return;
     await new Promise<void>((resolve) => {
@@ -30,7 +30,6 @@ export class WakeableTimer {
     this.#end = null;
   }
 
-  /** Ends the wait. */
   wake(): void {
     this.#end?.();
   }

@@ -6,15 +6,14 @@ import { isUtf8 } from "../../builtins.js";
 
 type JsonObject = Readonly<Record<string, unknown>>;
 
-/** A JSON object, read in two ways. */
 export interface StrictObject {
   readonly fields: JsonObject;
-  /** The same, with -1 for each number that is not an integer by {@link isIntegerLiteral}. `members` cannot tell 1.0 from 1. */
+  /** Like `fields`, but numbers that fail {@link isIntegerLiteral} become -1. This distinguishes 1.0 from 1. */
   readonly integerFields: JsonObject;
 }
 
 const DIGITS = /^(?:0|[1-9]\d{0,15})$/;
-/** 2^53, the largest integer that every JSON parser reads alike. */
+/** 2^53. JSON parsers may disagree about larger integers. */
 const INTEGER_MAX = "9007199254740992";
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const NUMBER = /[\d.eE+-]+/y;
@@ -24,12 +23,12 @@ export function isIntegerLiteral(text: string): boolean {
   return DIGITS.test(text) && (text.length < INTEGER_MAX.length || text <= INTEGER_MAX);
 }
 
-/** Whether a value of {@link StrictObject.integerFields} is an integer. */
+/** Valid only for values from {@link StrictObject.integerFields}. */
 export function isInteger(value: unknown): value is number {
   return typeof value === "number" && value >= 0;
 }
 
-/** Reads one object that is nested at most `depthMax` deep, or returns `null` if anything about it is ambiguous. */
+/** Returns `null` if the object is invalid, ambiguous, or nested deeper than `depthMax`. */
 export function parseStrictObject(json: Uint8Array | string, depthMax: number): StrictObject | null {
   if (typeof json !== "string" && !isUtf8(json)) return null;
   const text = typeof json === "string" ? json : Buffer.from(json.buffer, json.byteOffset, json.length).toString("utf8");
@@ -49,8 +48,8 @@ function parse(text: string): unknown {
 }
 
 /**
- * Checks what `JSON.parse` lets pass: names that occur twice, depth, halves of surrogate pairs, and numbers beyond a
- * double. The text is valid JSON already. Returns its pieces around the numbers that are not integers.
+ * Splits valid JSON at each non-integer number. Returns `null` for problems that `JSON.parse` ignores: duplicate keys,
+ * excessive depth, lone surrogates, and numbers that overflow a double.
  */
 function validateAndSplit(text: string, depthMax: number): string[] | null {
   const segments: string[] = [];
@@ -91,7 +90,7 @@ function validateAndSplit(text: string, depthMax: number): string[] | null {
   return segments;
 }
 
-/** Where the string that begins at `start` ends: at the first quote after an even number of backslashes. */
+/** A quote closes the string if it follows an even number of backslashes. */
 function findClosingQuote(text: string, start: number): number {
   for (let end = text.indexOf('"', start + 1); ; end = text.indexOf('"', end + 1)) {
     let backslashes = 0;

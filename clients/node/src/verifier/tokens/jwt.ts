@@ -11,7 +11,7 @@ const MAX_LIFETIME_SECONDS = 3600;
 const JWT_FORMAT = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/;
 const TYP = /^(?:(?:application\/)?at\+jwt|jwt)$/i;
 const SESSION_ID = /^ses_[\w-]{21}[AQgw]$/;
-/** Members that change what a signature means, or where its key comes from. */
+/** These parameters would change the meaning of the signature or the source of its key. */
 const FORBIDDEN_HEADERS = ["crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"];
 
 /** The claims of an accepted JWT. Any custom claims that your application added are also included. */
@@ -19,7 +19,7 @@ export interface Claims {
   readonly iss: string;
   readonly sub: string;
   readonly aud: string | readonly string[];
-  /** The id of the session. */
+  /** The session ID. */
   readonly sid: string;
   readonly client_id: string;
   readonly jti: string;
@@ -35,7 +35,7 @@ export interface Claims {
   readonly [name: string]: unknown;
 }
 
-/** A JWT whose parts are read, but not trusted yet. */
+/** A decoded JWT that hasn't been verified. */
 export interface ParsedJwt {
   readonly kid: string;
   readonly alg: string;
@@ -44,15 +44,14 @@ export interface ParsedJwt {
   readonly signature: Uint8Array;
 }
 
-/** Why a JWT is refused whatever the time is. The text never has a part of the JWT. */
+/** The message must never include any part of the JWT. */
 export class InvalidJwt extends Error {}
 
-/** Whether a value is a session ID. */
 export function isSessionId(value: unknown): value is string {
   return typeof value === "string" && SESSION_ID.test(value);
 }
 
-/** Reads the three parts and the header. A caller in JavaScript may pass anything. */
+/** Decodes a JWT and validates its header. Accepts `unknown` because JavaScript callers can pass anything. */
 export function parseJwt(jwt: unknown): ParsedJwt {
   const parts = typeof jwt === "string" && jwt.length <= JWT_MAX_LENGTH ? JWT_FORMAT.exec(jwt) : null;
   const [token = "", ...encoded] = parts ?? [];
@@ -67,19 +66,19 @@ export function parseJwt(jwt: unknown): ParsedJwt {
   return { kid, alg, signingInput: Buffer.from(token.slice(0, token.lastIndexOf(".")), "latin1"), payload, signature };
 }
 
-/** Returns `null` unless the text is the one canonical base64url of its bytes. */
+/** Returns `null` unless the input is canonical base64url. */
 function decode(text: string): Buffer | null {
   const bytes = Buffer.from(text, "base64url");
   return bytes.toString("base64url") === text ? bytes : null;
 }
 
-/** Checks the signature, with the algorithm of the key. */
+/** The key, not the JWT header, determines the algorithm. */
 export function checkSignature(jwt: ParsedJwt, key: PublicKey): void {
   if (jwt.alg !== key.alg) throw new InvalidJwt("alg in its header does not match its key");
   if (!key.verifySignature(jwt.signingInput, jwt.signature)) throw new InvalidJwt("its signature is invalid");
 }
 
-/** Reads the claims, and checks all that do not depend on the time. */
+/** Parses the claims and runs the checks that don't depend on the current time. */
 export function readClaims(payload: Uint8Array, issuers: readonly string[], audience: string): Claims {
   const object = parseStrictObject(payload, CLAIMS_DEPTH_MAX);
   if (object === null) throw new InvalidJwt("its claims cannot be read");
@@ -96,7 +95,7 @@ export function readClaims(payload: Uint8Array, issuers: readonly string[], audi
   const optional = Object.hasOwn(fields, "nbf") ? ["nbf"] : [];
   const invalidInteger = ["exp", "iat", "rev", ...optional].find((name) => !isInteger(integerFields[name]));
   if (invalidInteger !== undefined) throw new InvalidJwt(`its claim ${invalidInteger} is not an integer`);
-  // Anything but an integer counts as no change.
+  // Treat a non-integer value as absent.
   if (!isInteger(integerFields.curfew_change)) Reflect.deleteProperty(fields, "curfew_change");
   const claims = fields as unknown as Claims;
   if (claims.exp <= claims.iat || claims.exp - claims.iat > MAX_LIFETIME_SECONDS) throw new InvalidJwt("exp must be after iat, by at most an hour");

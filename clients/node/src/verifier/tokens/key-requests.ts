@@ -1,6 +1,6 @@
-/** Decides when the keys of the cluster must be fetched. */
+/** Tracks when the cluster's keys must be fetched. */
 
-/** After an unknown key has caused a fetch, other unknown keys cause none for this long, in microseconds. */
+/** The minimum interval between fetches triggered by unknown keys. */
 const UNKNOWN_KEY_COOLDOWN_US = 30_000_000;
 
 export class KeyFetchState {
@@ -12,17 +12,16 @@ export class KeyFetchState {
     return this.#state !== "none";
   }
 
-  /** Whether a fetch is due and has not begun, perhaps because the reason came during another fetch. */
+  /** Whether a fetch was requested after the last one began. */
   get isDue(): boolean {
     return this.#state === "due";
   }
 
-  /** The keys of the cluster have changed. */
   requestFetch(): void {
     this.#state = "due";
   }
 
-  /** A JWT names an unknown key. Returns whether the key may still come. */
+  /** Requests a rate-limited fetch, and returns whether the key may still arrive. */
   onUnknownKey(bootUs: number): boolean {
     if (bootUs - this.#lastUnknownKeyUs >= UNKNOWN_KEY_COOLDOWN_US) {
       this.#lastUnknownKeyUs = bootUs;
@@ -31,12 +30,11 @@ export class KeyFetchState {
     return this.isPending;
   }
 
-  /** A fetch begins. */
   beginFetch(): void {
     this.#state = "running";
   }
 
-  /** Keys have come. They do not answer a reason that came after their request had left. */
+  /** If another fetch was requested in the meantime, it remains due. */
   completeFetch(): void {
     if (this.#state === "running") this.#state = "none";
   }

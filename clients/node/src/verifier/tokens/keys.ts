@@ -1,9 +1,8 @@
-/** Reads the public keys of the cluster, its JWKS. */
+/** Parses the cluster's JSON Web Key Set (JWKS). */
 import type { JsonWebKey, KeyObject } from "node:crypto";
 import { createPublicKey, verify } from "../../builtins.js";
 import { parseStrictObject } from "./json.js";
 
-/** The largest JWKS that is read, in bytes. */
 export const JWKS_MAX_BYTES = 256 * 1024;
 const KEYS_MAX = 64;
 const DEPTH_MAX = 6;
@@ -15,11 +14,11 @@ const RSA_EXPONENT_MAX = 2n ** 32n - 1n;
 interface Algorithm {
   readonly kty: string;
   readonly crv?: string;
-  /** The members in base64url. No others are read, so a private key does not become one here. */
+  /** The base64url parameters to import. All others are ignored, so private key material is never loaded. */
   readonly parameters: readonly string[];
 }
 
-/** The algorithms of Curfew, each with the only type of key that it has. */
+/** The supported algorithms and the key type that each requires. */
 const ALGORITHMS: Readonly<Record<string, Algorithm>> = {
   ES256: { kty: "EC", crv: "P-256", parameters: ["x", "y"] },
   EdDSA: { kty: "OKP", crv: "Ed25519", parameters: ["x"] },
@@ -27,10 +26,10 @@ const ALGORITHMS: Readonly<Record<string, Algorithm>> = {
 };
 const KEY_TYPES = ["EC", "OKP", "RSA"];
 
-/** The keys of a cluster, by `kid`. */
+/** Public keys by `kid`. */
 export type Keys = ReadonlyMap<string, PublicKey>;
 
-/** A key set that cannot be used as a whole. The previous one stays. */
+/** The entire key set is rejected, and the previous one remains in use. */
 export class InvalidKeySet extends Error {}
 
 /** Whether a value is a well-formed `kid`. */
@@ -38,7 +37,7 @@ export function isKid(text: unknown): text is string {
   return typeof text === "string" && KID.test(text);
 }
 
-/** A public key with its only algorithm. */
+/** A public key that is bound to one algorithm. */
 export class PublicKey {
   readonly #key: KeyObject;
 
@@ -53,7 +52,6 @@ export class PublicKey {
     return this.alg === other.alg && this.#key.equals(other.#key);
   }
 
-  /** Whether this key has signed the bytes. */
   verifySignature(bytes: Uint8Array, signature: Uint8Array): boolean {
     if (this.alg === "ES256") {
       return signature.length === 64 && verify("sha256", bytes, { key: this.#key, dsaEncoding: "ieee-p1363" }, signature);
@@ -62,7 +60,7 @@ export class PublicKey {
   }
 }
 
-/** Reads a JWK Set. Throws {@link InvalidKeySet} if one of its keys cannot be meant. */
+/** Throws {@link InvalidKeySet} if any key is malformed. */
 export function parseJwks(body: Uint8Array): Keys {
   const jwks = body.length <= JWKS_MAX_BYTES ? parseStrictObject(body, DEPTH_MAX)?.fields.keys : undefined;
   if (!Array.isArray(jwks) || jwks.length > KEYS_MAX) throw new InvalidKeySet("the response is not a set of public keys");
@@ -74,7 +72,7 @@ export function parseJwks(body: Uint8Array): Keys {
     if (kids.has(kid)) throw new InvalidKeySet(`two keys have the kid ${kid}`);
     if (kty === "oct") throw new InvalidKeySet(`the key ${kid} is secret`);
     kids.add(kid);
-    // A later release may add types and algorithms.
+    // Skip unknown key types and algorithms, which a later release may add.
     const isKnown = (typeof kty !== "string" || KEY_TYPES.includes(kty)) && (typeof alg !== "string" || Object.hasOwn(ALGORITHMS, alg));
     if (isKnown) keys.set(kid, parseJwk(kid, jwk as JsonWebKey));
   }
@@ -107,7 +105,7 @@ function importKey(jwk: JsonWebKey, { kty, crv, parameters }: Algorithm): KeyObj
   }
 }
 
-/** OpenSSL imports any two numbers, even the exponent 1, with which anyone can sign. */
+/** OpenSSL accepts any modulus and exponent, even an exponent of 1, which lets anyone forge signatures. */
 function isUsableRsa(key: KeyObject, modulus: string): boolean {
   const { modulusLength: bits = 0, publicExponent: e = 0n } = key.asymmetricKeyDetails ?? {};
   const areOdd = e % 2n === 1n && (Buffer.from(modulus, "base64url").at(-1) ?? 0) % 2 === 1;

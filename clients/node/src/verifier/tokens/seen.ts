@@ -1,9 +1,8 @@
-/** Remembers verified JWTs, so that each costs one signature check. */
+/** Caches verified JWTs to avoid repeated signature checks. */
 
-/** How many JWTs each of the two generations has room for. */
 const GENERATION_CAPACITY = 10_000;
 
-/** A bounded map that forgets what was not read for longest, a generation at a time. */
+/** Approximates an LRU cache with two generations. When the young one fills up, the old one is evicted. */
 export class GenerationalCache<Value> {
   #young = new Map<string, Value>();
   #old = new Map<string, Value>();

@@ -4,29 +4,28 @@ const SESSIONS_MAX = 40_000;
 
 interface Expiry {
   readonly expiresAtMs: number;
-  /** The `Max-Age` that the browser has yet to get. */
+  /** The `Max-Age` that still has to be sent to the browser, in seconds. */
   pendingMaxAge: number | null;
 }
 
-/** Finds the cookies that would expire before their session, because the session was extended. Keys are those of tokens. */
+/** Detects cookies that would expire too early because their session was extended. Keyed by token hash. */
 export class CookieExpiryTracker {
   readonly #expiries = new Map<string, Expiry>();
 
-  /** Notes a session that a node has shown. */
+  /** Records the expiration time that a node reported. */
   observe(key: string, session: SessionShape): void {
     const expiresAtMs = Date.parse(session.expires_at);
     const entry = this.#expiries.get(key);
-    // A login gives a lifetime of whole seconds. An extension counts from its own millisecond.
+    // A login sets a lifetime in whole seconds, so a fractional lifetime indicates an extension.
     const needsUpdate = entry === undefined ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
     this.#put(key, { expiresAtMs, pendingMaxAge: needsUpdate ? maxAgeOf(session) : null });
   }
 
-  /** Notes that the browser gets a cookie with the end of this session. */
+  /** Records that the browser's cookie matches the session's expiration time. */
   markSent(key: string, session: SessionShape): void {
     this.#put(key, { expiresAtMs: Date.parse(session.expires_at), pendingMaxAge: null });
   }
 
-  /** Returns the new `Max-Age` of a cookie, once. */
   takePendingMaxAge(key: string): number | null {
     const entry = this.#expiries.get(key);
     if (entry === undefined) return null;
@@ -35,7 +34,7 @@ export class CookieExpiryTracker {
     return pendingMaxAge;
   }
 
-  /** Notes that the browser gets another token. A late response must not bring back this one. */
+  /** Called when a token is revoked or replaced, so that a late response can't restore its cookie. */
   forget(key: string): void {
     this.#expiries.delete(key);
   }
@@ -50,7 +49,7 @@ export class CookieExpiryTracker {
   }
 }
 
-/** Both times are those of the node, so a wrong clock of this machine does no harm. */
+/** Uses only the node's timestamps, so local clock skew has no effect. */
 export function maxAgeOf({ expires_at, last_seen_at }: SessionShape): number {
   return Math.max(1, Math.ceil((Date.parse(expires_at) - Date.parse(last_seen_at)) / 1000));
 }

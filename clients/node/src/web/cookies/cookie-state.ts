@@ -5,15 +5,15 @@ import type { WebRequest } from "../request.js";
 import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
-/** @hidden Internal. What the web part must know about the response. */
+/** @hidden Internal. A framework-independent view of a response. */
 export interface WebResponse {
-  /** Whether the response has begun: then it takes no cookie. */
+  /** Whether the headers have been sent, after which no cookie can be set. */
   readonly hasBegun: () => boolean;
-  /** Sets a cookie at once, in frameworks that do not ask for it when the response begins. */
+  /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
   readonly setCookie?: (cookie: Cookie) => void;
 }
 
-/** After these times, a response is late: the browser may have the cookie of a newer login. */
+/** A response that exceeds either limit must not delete the cookie, because the browser may have logged in again. */
 const MAX_HANDLER_MS = 100;
 const MAX_CHECK_MS = 1000;
 
@@ -23,14 +23,14 @@ export class CookieState {
   readonly #request: WebRequest;
   readonly #response: WebResponse;
   readonly #found: readonly FoundCookie[];
-  /** The tokens under an earlier name of the cookie. They log nobody in, and end at a login or a logout. */
+  /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
   readonly #initialLoginCount: number;
-  /** When it was certain that the session of the cookies has ended. */
+  /** When the cookies' sessions were confirmed to have ended. */
   #endedMs: number | null = null;
 
   constructor(cookie: SessionCookie, refreshCookie: SessionCookie, request: WebRequest, response: WebResponse) {
@@ -43,23 +43,22 @@ export class CookieState {
     this.#initialLoginCount = cookie.loginCount;
   }
 
-  /** The cookies of the request that may hold a session token. */
+  /** The request's cookies that look like session tokens. */
   get found(): readonly FoundCookie[] {
     return this.#found;
   }
 
-  /** Scripts send many requests at once, so theirs leave a dead cookie to the next page. */
+  /** Only navigations delete an ended session's cookie, because scripts send concurrent requests. */
   get isNavigation(): boolean {
     const { header } = this.#request;
     return header("sec-fetch-site") === null || header("sec-fetch-mode") === "navigate";
   }
 
-  /** Notes that the session of the cookies has ended. */
   markSessionEnded(): void {
     this.#endedMs = performance.now();
   }
 
-  /** Throws if the response takes no cookie any more. Call it before the session changes. */
+  /** Throws if the headers have been sent. Call it before changing the session. */
   assertWritable(): void {
     if (!this.#response.hasBegun()) return;
     const message = "the response has already started, so the cookie cannot be set; log in or out before you send anything";
@@ -76,7 +75,7 @@ export class CookieState {
     this.#change(this.#cookie.create(this.#request, token, session));
   }
 
-  /** Gives the cookie with this token a later end, unless the response changes the cookie anyway. */
+  /** Extends the cookie's lifetime, unless the response already changes the cookie. */
   extend(token: string, takePendingMaxAge: () => number | null): void {
     const found = this.#found.find((candidate) => candidate.token === token);
     if (found === undefined || this.#pendingCookie !== null) return;
@@ -89,7 +88,10 @@ export class CookieState {
     if (found !== undefined) this.#change(this.#cookie.remove(this.#request, found.name));
   }
 
-  /** The cookie that the response must set now, or `null`. A cache gives a public response to other browsers too. */
+  /**
+   * Returns the cookie to set, if any. Public responses skip automatic deletion, because caches serve them to other
+   * browsers.
+   */
   finalize(isPublic: boolean): Cookie | null {
     this.#hasBegun = true;
     const [found] = this.#found;

@@ -1,7 +1,7 @@
-/** @hidden Internal. A cookie to set. Each is `HttpOnly`, and has the path `/`. */
+/** @hidden Internal. A cookie to set, always with `HttpOnly` and `Path=/`. */
 export interface Cookie {
   readonly name: string;
-  /** Empty, with `maxAgeSeconds` 0: the browser deletes the cookie. */
+  /** An empty value with a `maxAgeSeconds` of 0 deletes the cookie. */
   readonly value: string;
   readonly maxAgeSeconds: number;
   readonly secure: boolean;
@@ -10,7 +10,7 @@ export interface Cookie {
   readonly sameSite?: "lax" | "none";
 }
 
-/** Returns the values of all cookies of this name, in the order of the header, without quotes around them. */
+/** Returns the unquoted values of all cookies with this name, in header order. */
 export function cookieValues(header: string | null, name: string): string[] {
   const values: string[] = [];
   for (const pair of (header ?? "").split(";")) {
@@ -23,7 +23,7 @@ export function cookieValues(header: string | null, name: string): string[] {
   return values;
 }
 
-/** The value of the header `Set-Cookie`. */
+/** Returns the `Set-Cookie` header value. */
 export function serializeCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
   const secure = cookie.secure ? "; Secure" : "";

@@ -4,7 +4,6 @@ import { hostnameOf, isHandshake, type WebRequest } from "../request.js";
 
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);
 
-/** Settings for cross-site requests. */
 export interface CrossSiteSettings {
   /**
    * Other origins that you control, such as `https://admin.example.com`, whose pages may send state-changing requests.
@@ -15,11 +14,11 @@ export interface CrossSiteSettings {
    * no user.
    */
   crossSitePaths?: readonly string[] | undefined;
-  /** `SameSite` of the cookie. Default: `none` if a trusted origin is on another site, else `lax`. */
+  /** The cookie's `SameSite` attribute. Default: `none` if a trusted origin is on another site, otherwise `lax`. */
   sameSite?: "lax" | "none" | undefined;
 }
 
-/** Decides about requests that pages of other sites have made a browser send. */
+/** Protects against cross-site request forgery (CSRF). */
 export class CrossSitePolicy {
   readonly sameSite: "lax" | "none" | null;
   readonly #origins: ReadonlySet<string>;
@@ -41,8 +40,8 @@ export class CrossSitePolicy {
   }
 
   /**
-   * Whether a page of another site has made a browser send this request, and the request may change something. A
-   * WebSocket handshake counts too, because the browser lets any page open one.
+   * Whether this is a state-changing request from an untrusted origin. WebSocket handshakes are included, because
+   * browsers let any page open one.
    */
   isForged(request: WebRequest): boolean {
     if (SAFE_METHODS.has(request.method.toUpperCase()) && !isHandshake(request)) return false;
@@ -58,7 +57,6 @@ export class CrossSitePolicy {
     return request.path !== undefined && this.#paths.includes(request.path) && !isHandshake(request);
   }
 
-  /** Whether the cookie needs `SameSite=None`. */
   needsSameSiteNone(request: WebRequest): boolean {
     if (this.sameSite !== null) return this.sameSite === "none";
     if (this.#sites.length === 0) return false;
@@ -66,7 +64,7 @@ export class CrossSitePolicy {
     return this.#sites.some((site) => site !== currentSite);
   }
 
-  /** Whether a request that changes nothing has the cookie only because of `SameSite=None`, and no trusted origin has sent it. */
+  /** Whether this is a request from an untrusted site that `SameSite=Lax` would have sent without the cookie. */
   violatesLax(request: WebRequest): boolean {
     const { header } = request;
     if (this.sameSite === "lax" || (this.sameSite === null && this.#sites.length === 0)) return false;
@@ -81,20 +79,20 @@ export class CrossSitePolicy {
   }
 }
 
-/** A proxy may end TLS and still name the port 443. So the origin says which port is the default. */
+/** Takes the default port from the origin's scheme, because a TLS-terminating proxy may include port 443 in `Host`. */
 function matchesHost(origin: URL, host: string): boolean {
   const url = `${origin.protocol}//${host}`;
   return URL.canParse(url) && new URL(url).host === origin.host;
 }
 
-/** Behind a proxy that passes on no `Host`, other headers may name the site. */
+/** Falls back to other headers if a proxy doesn't forward `Host`. */
 function applicationSite({ host, header }: WebRequest): string {
   if (!isLoopback(host)) return siteOf(hostnameOf(`http://${host}`));
   const isOwnPage = header("sec-fetch-site")?.startsWith("same-") === true;
   return siteOf(hostnameOf((isOwnPage ? header("origin") : null) ?? `http://${header("x-forwarded-host") ?? host}`));
 }
 
-/** The last two labels. The package has no list of public suffixes. */
+/** Approximates the site with the last two labels, because the package has no public suffix list. */
 function siteOf(hostname: string): string {
   return /^[\d.]+$/.test(hostname) ? hostname : hostname.split(".").slice(-2).join(".");
 }
@@ -108,7 +106,7 @@ function readOrigin(text: string): string {
   const origin = URL.canParse(text) && !text.includes("*") ? new URL(text).origin : "null";
   if (origin.includes(",")) process.emitWarning(`trustedOrigins: ${JSON.stringify(text)} matches no page; pass each origin as a separate string`);
   if (origin !== "null") return origin;
-  // `URL` has no origin for the scheme of an app or an extension, such as `capacitor://localhost`.
+  // `URL` reports a null origin for custom schemes, such as `capacitor://localhost`.
   if (/^[a-z][a-z\d+.-]*:\/\/[\w.-]+(?::\d+)?\/?$/i.test(text)) return text.toLowerCase().replace(/\/$/, "");
   throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is not an origin; use the form https://shop.example.com`);
 }

@@ -4,7 +4,7 @@
  */
 import { hostnameOf, type WebRequest } from "../request.js";
 
-/** `unknown`: nothing tells, but the browser accepts a cookie with `Secure` in both places. */
+/** `unknown` means that the request is ambiguous, but the browser accepts a `Secure` cookie in either case. */
 export type Environment = "development" | "production" | "unknown";
 
 const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i;
@@ -20,13 +20,13 @@ export function isPlainLoopback({ secure, host, header }: WebRequest): boolean {
 export function detectEnvironment(request: WebRequest): Environment {
   const { header } = request;
   if (!isPlainLoopback(request)) return "production";
-  // An own page with `Referrer-Policy: no-referrer` sends only `null`.
+  // A same-origin page with `Referrer-Policy: no-referrer` sends `Origin: null`.
   const origin = header("origin") === "null" && header("sec-fetch-site") === "same-origin" ? null : header("origin");
   if (origin !== null && origin !== "null") return isLoopback(hostnameOf(origin)) ? "development" : "production";
   const referer = header("sec-fetch-site") === "same-origin" ? header("referer") : null;
   const hosts = ["x-forwarded-host", "x-forwarded-for", "x-real-ip"].flatMap((name) => header(name)?.split(",") ?? []);
   if (referer !== null) hosts.push(hostnameOf(referer));
   if (request.httpVersion === "1.0" || hosts.some((host) => !isLoopback(host.trim()))) return "production";
-  // `Origin: null` is not `localhost`, but a provider also posts it to a developer's machine. So it gets `Secure`, and no domain.
+  // Identity providers send `Origin: null` in development too. For `unknown`, the cookie is `Secure` and has no domain.
   return origin !== null || /\b(?:Chrome|HeadlessChrome|Firefox)\//.test(header("user-agent") ?? "") ? "unknown" : "development";
 }

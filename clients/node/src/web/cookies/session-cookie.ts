@@ -6,7 +6,7 @@ import type { CrossSitePolicy } from "./cross-site.js";
 import { isPlainLoopback, type Environment, detectEnvironment } from "./place.js";
 import type { WebRequest } from "../request.js";
 
-/** The settings of the cookie with the session token. */
+/** Settings for the session cookie. */
 export interface CookieSettings {
   /** The name of the cookie. Default: `__Host-session`, and `session` on plain HTTP at `localhost`. */
   cookie?: string | undefined;
@@ -16,7 +16,7 @@ export interface CookieSettings {
   domain?: string | undefined;
 }
 
-/** A cookie of the request that may hold a session token. */
+/** A request cookie whose value looks like a token. */
 export interface FoundCookie {
   readonly name: string;
   readonly token: string;
@@ -29,7 +29,7 @@ export const REFRESH_SUFFIX = "-refresh";
 
 /** Determines the name and attributes of the cookie that contains the session token or the refresh token. */
 export class SessionCookie {
-  /** Counts the logins and new tokens of this process. */
+  /** The number of session cookies that this process has issued, used to detect concurrent logins. */
   loginCount = 0;
   readonly #crossSite: CrossSitePolicy;
   readonly #secure: boolean | null;
@@ -60,7 +60,7 @@ export class SessionCookie {
     this.#isToken = kind === "refresh" ? isRefreshToken : isSessionToken;
   }
 
-  /** Returns the cookies of the request that look like session tokens. */
+  /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
     const names = new Set([this.name, ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
     return findByNames([...names], request, this.#isToken);
@@ -77,18 +77,16 @@ export class SessionCookie {
     return header?.split(",").some((line) => [this.name, this.#plainName].some((name) => line.trimStart().startsWith(`${name}=`))) === true;
   }
 
-  /** The cookie for a session that has just started, or has a new token. */
   create(request: WebRequest, token: string, session: SessionShape): Cookie {
     const name = this.#environment(request) === "development" ? this.#plainName : this.name;
     return this.#build(request, name, token, maxAgeOf(session));
   }
 
-  /** The same cookie with a later end. */
   extend(request: WebRequest, { name, token }: FoundCookie, maxAgeSeconds: number): Cookie {
     return this.#build(request, name, token, maxAgeSeconds);
   }
 
-  /** Has the browser delete the cookie. */
+  /** Returns an expired cookie, which the browser deletes. */
   remove(request: WebRequest, name: string): Cookie {
     return this.#build(request, name, "", 0);
   }
@@ -104,7 +102,7 @@ export class SessionCookie {
     return this.#secure === true ? "production" : detectEnvironment(request);
   }
 
-  /** The name that counts in every request. */
+  /** The name that is accepted in every environment. */
   get name(): string {
     if (this.#secure === false) return this.#plainName;
     return (this.#customName ?? (this.#domain === null ? "__Host-session" : "__Secure-session")) + this.#suffix;

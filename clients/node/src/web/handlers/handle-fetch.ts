@@ -20,7 +20,7 @@ export async function handleFetch(
     const response = await handler(session);
     if (!isHandshake(fromFetch(request))) return finalizeResponse(response, session);
     session.mayStayOpen();
-    // The response with which Bun and Deno accept a handshake cannot be copied.
+    // Upgrade responses in Bun and Deno can't be copied.
     return response.status === 101 ? response : finalizeResponse(response, session);
   } catch (error) {
     session?.close();
@@ -32,12 +32,12 @@ export async function handleFetch(
   }
 }
 
-/** A `Request` has no version of HTTP. By default, nginx speaks HTTP/1.0 and sends `Connection: close`. */
+/** `Request` doesn't expose the HTTP version. By default, nginx uses HTTP/1.0 and sends `Connection: close`. */
 function mayBeHttp10({ headers }: Request, { httpVersion }: Forwarded = {}): boolean {
   return httpVersion === undefined ? headers.get("connection") === "close" : httpVersion === "1.0";
 }
 
-/** Makes a copy: the headers of a redirect cannot change, and the application may give one response to several users. */
+/** Copies the response, because redirect headers are immutable and the application may reuse a response across users. */
 function finalizeResponse(response: Response, session: RequestSession): Response {
   const { status, statusText, body } = response;
   // `Response.error()` cannot be copied.
@@ -49,7 +49,7 @@ function finalizeResponse(response: Response, session: RequestSession): Response
     else headers.set(name, value);
   }
   for (const cookie of changes.cookies) headers.append("set-cookie", cookie);
-  // A framework may never read the body, so the watch begins again with the first part.
+  // The framework may never read the body, so stop the watch and restart it on the first read.
   session.close();
   if (body === null) session.mayStayOpen();
   if (changes.error !== null) return errorResponse(changes.error, headers);
@@ -64,7 +64,7 @@ function errorResponse(error: CurfewError, headers: Headers): Response {
   return new Response(problem.body, { status: problem.status, headers });
 }
 
-/** Passes on a body until the session ends. An event stream then ends; a download breaks off, so that nobody takes it for complete. */
+/** When the session ends, an event stream closes normally. A download fails, so that it can't be mistaken for complete. */
 function streamUntilSessionEnds(body: ReadableStream<Uint8Array>, session: RequestSession, isSse: boolean): ReadableStream<Uint8Array> {
   const reader = body.getReader();
   let state: "unread" | "open" | "closed" = "unread";

@@ -28,7 +28,6 @@ export async function handleNode<Result>(
   }
 }
 
-/** Sends a complete response. */
 export function send(response: ServerResponse, { status, headers, body }: Answer): void {
   for (const name of BODY_HEADERS) response.removeHeader(name);
   clearStatusMessage(response);
@@ -38,14 +37,14 @@ export function send(response: ServerResponse, { status, headers, body }: Answer
 
 type HeadersArgument = OutgoingHttpHeaders | OutgoingHttpHeader[];
 
-/** Completes the head of a response when it begins, because only then it is certain. Ends a response that outlives its session. */
+/** Patches `writeHead` to add the session's headers at the last moment, and terminates the response if the session ends. */
 export function attachSession(request: IncomingMessage, response: ServerResponse, session: RequestSession): void {
   let isClosed = response.destroyed;
-  // For a handshake, Socket.IO passes an imitation of a response, which has no events.
+  // During a handshake, Socket.IO passes a stub response that isn't an event emitter.
   (response as Partial<ServerResponse>).once?.("close", () => {
     isClosed = true;
     session.close();
-    // After a client has given up, the handler still runs, and keeps its identity.
+    // If the client disconnected early, the handler is still running and keeps its identity.
     if (response.writableEnded) session.mayStayOpen();
   });
   // Libraries such as @fastify/websocket send the handshake through the middleware, and then take the socket.
@@ -69,7 +68,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
     }
     for (const cookie of cookies) addHeader(response, "set-cookie", cookie);
     const isSse = isEventStream(header("content-type"));
-    // Most responses are complete by then, and need no watch.
+    // Defer the watch, because most responses finish immediately and don't need one.
     setImmediate(() => {
       if (session.hasUser && !isWebSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isSse);
     });
@@ -87,23 +86,23 @@ function endWithSession(request: IncomingMessage, response: ServerResponse, sess
     if (isSse) response.end();
     else abortResponse(request, response, reason as Error);
   };
-  // First the listeners of the application get the signal. They may end the response in their own way.
+  // The timer lets the application's abort listeners end the response first.
   session.stayOpen((reason) => setTimeout(terminate, isSse ? 0 : GRACE_PERIOD_MS, reason).unref());
 }
 
-/** Ends a body so that no client takes it for complete. */
+/** Aborts the body in a way that clients can't mistake for completion. */
 function abortResponse(request: IncomingMessage, response: ServerResponse, reason: Error): void {
   try {
-    // HTTP/1.0, as nginx speaks it, has no chunks: a connection that just closes ends the body properly.
+    // In HTTP/1.0, which nginx uses by default, a normal close marks the body as complete.
     if (request.httpVersion === "1.0") response.socket?.resetAndDestroy();
   } catch {
     // Only plain TCP can be reset.
   }
-  // Without an error, HTTP/2 tells the client that nothing is wrong.
+  // Without an error, HTTP/2 would report a clean close.
   response.destroy(request.httpVersionMajor > 1 ? reason : undefined);
 }
 
-/** As `writeHead` does it: the given headers replace those of `setHeader`. An array has names and values in turn, or pairs. */
+/** Replaces existing headers, as `writeHead` does. An array contains either pairs or alternating names and values. */
 function setHeaders(response: ServerResponse, headers: HeadersArgument): void {
   if (!Array.isArray(headers)) {
     for (const [name, value] of Object.entries(headers)) if (value !== undefined) response.setHeader(name, value);
@@ -115,13 +114,13 @@ function setHeaders(response: ServerResponse, headers: HeadersArgument): void {
   for (const [name, value] of pairs) addHeader(response, name, value);
 }
 
-/** The response of HTTP/2 lacks `appendHeader` before Node.js 20.12. */
+/** HTTP/2 responses lack `appendHeader` before Node.js 20.12. */
 function addHeader(response: ServerResponse, name: string, value: OutgoingHttpHeader): void {
   const existing = response.getHeader(name);
   response.setHeader(name, existing === undefined ? value : [existing, value].flat().map(String));
 }
 
-/** A framework may have set the text of another status. HTTP/2 has none, and warns at each use. */
+/** The framework may have set a message for a different status. HTTP/2 has no status messages and warns if one is set. */
 function clearStatusMessage(response: ServerResponse): void {
   if (!("stream" in response)) response.statusMessage = "";
 }

@@ -13,7 +13,7 @@ const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);
 
 /** See `Sessions.upgrade`. */
 export async function handleUpgrade(sessions: Sessions, request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
-  // Until the WebSocket library has the socket, nobody else listens to its errors.
+  // The socket has no error listener until the WebSocket library takes it over.
   const ignore = (): void => undefined;
   socket.on("error", ignore);
   try {
@@ -30,7 +30,7 @@ export async function handleUpgrade(sessions: Sessions, request: IncomingMessage
   }
 }
 
-/** Closes a WebSocket after the end of its session, unless the application has done so. */
+/** Closes a WebSocket after its session ends, unless the application closes it first. */
 export function closeWithSession(socket: Duplex, session: RequestSession): void {
   socket.once("close", () => {
     session.close();
@@ -38,13 +38,13 @@ export function closeWithSession(socket: Duplex, session: RequestSession): void 
   session.stayOpen(() => {
     setTimeout(() => {
       if (socket.writable) socket.write(CLOSE_FRAME);
-      // `end` would wait for the client, which could go on to send messages.
+      // `end` would wait for the client, which could keep sending messages.
       setImmediate(() => socket.destroy());
     }, GRACE_PERIOD_MS).unref();
   });
 }
 
-/** A response of HTTP/1.1, for a socket that `node:http` has given away. */
+/** Builds a raw HTTP/1.1 response, because `node:http` no longer manages the socket. */
 function serializeResponse({ status, headers, body }: Answer): string {
   const allHeaders = { ...headers, "content-length": String(Buffer.byteLength(body)), connection: "close" };
   const lines = Object.entries(allHeaders).map(([name, value]) => `${name}: ${value}\r\n`);

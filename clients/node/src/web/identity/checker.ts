@@ -8,24 +8,23 @@ import { JwtCache, cacheKey } from "./jwt-memory.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import { NEW_LOGIN_REASON, RejectionCache } from "./refusals.js";
 
-/** A check needs no leader, so it does not wait for an election. Users would see a page that hangs. */
+/** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
 const CHECK_TIMEOUT_MS = 3000;
 
-/** The reason of a revocation only decides whether a dead cookie stays, so a page does not wait long for it. */
+/** Short, because the revocation reason only determines whether to delete the cookie. */
 const EXPLAIN_TIMEOUT_MS = 500;
 
-/** A credential of a request. */
 export interface Credential {
   readonly kind: "token" | "jwt";
   readonly value: string;
 }
 
-/** A session that is active now, with the JWT that shows it. */
+/** An active session and its JWT. */
 export interface ActiveSession extends VerifiedSession {
   readonly jwt: string;
 }
 
-/** A session, and how the request has shown it. */
+/** A session and the credential that authenticated it. */
 export interface Login {
   readonly credential: Credential;
   readonly session: ActiveSession;
@@ -60,8 +59,8 @@ export class SessionChecker {
   }
 
   /**
-   * Returns the session, or `null` if the credential is valid, but logs nobody in here: it belongs to a visitor or to
-   * another application. Throws `LoginRequired` if the session has ended, and `Unavailable` if no node can tell.
+   * Returns the session, or `null` if it is anonymous or belongs to another application. Throws `LoginRequired` if the
+   * session has ended, and `Unavailable` if no node can check it.
    */
   async check(credential: Credential): Promise<ActiveSession | null> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value);
@@ -73,7 +72,7 @@ export class SessionChecker {
     return result === null || result instanceof Refused ? this.#renew(key, credential.value) : result;
   }
 
-  /** As `check`, but also renews a JWT that is still valid, unless another request has done so since `present`. */
+  /** Like `check`, but renews the JWT even if it is valid, unless another request has already replaced `current`. */
   async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
     const key = cacheKey(token);
     return this.#jwts.get(key) === current.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
@@ -87,26 +86,25 @@ export class SessionChecker {
     return { active, session, successor: refresh_token ?? null };
   }
 
-  /** Throws if the next request would refuse a new session with this audience. */
+  /** Throws if this application would reject a session with this audience. */
   checkAudience(audience: readonly string[]): void {
     if (audience.includes(this.#audience)) return;
     const actual = audience[0] ?? "";
     throw new SettingsError(`sessions of this API key have the audience ${actual}, not ${this.#audience}; set CURFEW_AUDIENCE to ${actual}`);
   }
 
-  /** Keeps the JWT of a session that has just started. */
   cacheJwt(token: string, jwt: string): ActiveSession {
     this.#jwts.set(cacheKey(token), jwt);
     return readJwt(jwt);
   }
 
-  /** Asks a majority for the session and its new JWT after a change. */
+  /** Fetches a new JWT with a quorum read after the session has changed. */
   async reload(token: string): Promise<ActiveSession> {
     const { session_jwt } = await this.#authenticate({ session_token: token, consistency: "strict" });
     return this.cacheJwt(token, session_jwt);
   }
 
-  /** Notes that this process has ended a session, or replaced its token. The verifier hears of that later, or never. */
+  /** Records a local revocation or token replacement, which the verifier would learn about late or not at all. */
   recordRevocation(tokenOrSessionId: string, reason: "logout" | "replaced"): void {
     const key = cacheKey(tokenOrSessionId);
     this.#jwts.delete(key);
@@ -115,8 +113,8 @@ export class SessionChecker {
   }
 
   /**
-   * Whether the browser may forget a token that `check` has refused. It must not if a login has replaced the session: it may
-   * have a newer cookie. A token that no node knows may be one that a new factor has replaced.
+   * Whether a rejected token's cookie is safe to delete. It isn't if a login replaced the session, because the browser
+   * may have a newer cookie. The same applies to an unknown token, which `addFactor` may have replaced.
    */
   async canDeleteCookie(token: string): Promise<boolean> {
     const rejection = this.#rejections.get(cacheKey(token));
@@ -127,7 +125,7 @@ export class SessionChecker {
 
   async #isReplaced(token: string): Promise<boolean> {
     const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token: token }, timeoutMs: EXPLAIN_TIMEOUT_MS } as const;
-    // In doubt, the cookie stays.
+    // If the request fails, keep the cookie.
     const explanation = await this.#client.request<{ revoked?: { reason: string | null } | null }>(call).catch(() => null);
     return explanation?.revoked == null || explanation.revoked.reason === NEW_LOGIN_REASON;
   }
@@ -147,13 +145,16 @@ export class SessionChecker {
     });
   }
 
-  /** Whether a JWT says that it is from this cluster, and for this application. */
+  /** Checks the issuer and audience without verifying the signature. */
   #isForThisApplication(jwt: string): boolean {
     const claims = peekClaims(jwt);
     return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
   }
 
-  /** "Ask a node" of verifier/docs/feed-protocol.md. The node also exchanges JWTs that have expired, or are from before a change. */
+  /**
+   * Implements "Ask a node" in verifier/docs/feed-protocol.md. Nodes also exchange expired and outdated JWTs, so those
+   * are rejected here.
+   */
   async #verifyRemotely(jwt: string): Promise<ActiveSession> {
     const { core } = this.#verifier;
     try {
@@ -182,7 +183,7 @@ export class SessionChecker {
         }
         throw error;
       });
-      // A change or a logout in the meantime knows better.
+      // Don't overwrite the result of a concurrent change or logout.
       if (session !== null && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
       return session;
     });
@@ -206,8 +207,8 @@ export class SessionChecker {
   }
 
   /**
-   * The judgement on a JWT that a node has just made. If the verifier is stale or does not know the signing key yet, the
-   * word of the node counts. The JWT of a visitor is absent.
+   * Checks a JWT that a node has just issued, trusting the node if the verifier is stale or lacks the signing key.
+   * Anonymous sessions have no JWT.
    */
   #checkIssued(jwt: string | undefined): ActiveSession | Refused | null {
     if (jwt === undefined) return null;
@@ -225,7 +226,7 @@ export class SessionChecker {
     }
   }
 
-  /** Reads a JWT that a node vouches for. `null`: it is for another audience. */
+  /** Skips verification, so the JWT must come from a node. */
   #decodeIfAudienceMatches(jwt: string): ActiveSession | null {
     const session = readJwt(jwt);
     return [session.claims.aud].flat().includes(this.#audience) ? session : null;

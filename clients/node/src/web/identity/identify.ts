@@ -1,4 +1,4 @@
-/** Decides who is logged in, from the cookies and the header `Authorization`. */
+/** Authenticates a request from its cookies and `Authorization` header. */
 import { LoginRequired } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { Credential, Login, SessionChecker } from "./checker.js";
@@ -10,38 +10,37 @@ import { isSessionToken } from "../cookies/session-cookie.js";
 
 const JWT_LENGTH_MAX = 16_384;
 
-/** A credential of this application that a request shows. */
+/** A credential for this application that was sent with a request. */
 export interface PresentedCredential {
   readonly credential: Credential;
   readonly isCookie: boolean;
-  /** `unknown`: its session may be active. The credential was not checked, or is a JWT that is only outdated. */
+  /** `unknown` means that the session may be active: the credential is unchecked, or is an outdated JWT. */
   readonly state: "active" | "unknown" | "rejected";
-  /** Only that of an active session. */
+  /** Set only if the session is active. */
   readonly sessionId: string | null;
 }
 
 export interface Identity {
   readonly login: Login | null;
-  /** Why nobody is logged in, if the request has brought a credential. */
+  /** Why the request's credential was rejected, if it was. */
   readonly rejection: LoginRequired | null;
-  /** The cookies first. */
+  /** Cookies come before the bearer credential. */
   readonly presented: readonly PresentedCredential[];
 }
 
-/** What a check has found. */
 interface CheckResult extends Identity {
   readonly presented: readonly [] | readonly [PresentedCredential];
 }
 
 const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 
-/** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can tell. */
+/** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can check it. */
 export async function identify({ checker, crossSite }: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
   const isForged = crossSite.isForged(request);
   const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), checkCookies(checker, cookies)]);
   const presented = [...cookie.presented, ...bearer.presented];
   if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login)) return { ...bearer, presented };
-  // The login of a provider still replaces the earlier session.
+  // Keep the credentials, so that a login from an identity provider still replaces the previous session.
   if (isForged && crossSite.isExempt(request)) return { ...ANONYMOUS, presented };
   if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
@@ -52,7 +51,7 @@ export async function identify({ checker, crossSite }: Services, request: WebReq
   return { ...cookie, presented };
 }
 
-/** The first cookie with an active session counts. */
+/** The first cookie with an active session wins. */
 async function checkCookies(checker: SessionChecker, { found }: CookieState): Promise<Identity> {
   const presented: PresentedCredential[] = [];
   let last = ANONYMOUS;
@@ -82,12 +81,12 @@ async function check(checker: SessionChecker, credential: Credential | null, isC
   }
 }
 
-/** Whether the header has a credential of the cookie's session, as a gateway adds it. Its JWT may be an older one. */
+/** Detects a bearer credential that a gateway derived from the cookie, even if it is an outdated JWT. */
 function isSameSession({ credential, state, sessionId }: PresentedCredential, cookie: Login | null): boolean {
   return cookie !== null && (state === "unknown" ? peekClaims(credential.value)?.sid : sessionId) === cookie.session.sessionId;
 }
 
-/** The credential in `Authorization`, if it looks like one of Curfew. */
+/** Ignores bearer values that don't look like a session token or a JWT. */
 function bearerCredential(request: WebRequest): Credential | null {
   const value = /^Bearer +(\S+) *$/i.exec(request.header("authorization") ?? "")?.[1] ?? "";
   if (isSessionToken(value)) return { kind: "token", value };

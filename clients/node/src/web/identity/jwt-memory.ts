@@ -1,8 +1,8 @@
 import { createHash } from "../../builtins.js";
 
-/** The size of all kept JWTs together: enough for about 40,000 sessions. */
+/** Enough for about 40,000 sessions. */
 const MAX_CACHE_BYTES = 32 * 1024 * 1024;
-/** What an entry needs besides its JWT: its key and its place in the map. */
+/** Accounts for the key and the map entry. */
 const ENTRY_OVERHEAD_BYTES = 200;
 
 /** Caches each session's current JWT, evicting the least recently used sessions first. */
@@ -15,7 +15,7 @@ export class JwtCache {
     this.#bytesMax = bytesMax;
   }
 
-  /** The sum of what the entries need. */
+  /** The estimated memory usage. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -44,7 +44,7 @@ export class JwtCache {
   }
 }
 
-/** The key of a credential in a memory. The memory of the process then holds no credential that ends late. */
+/** Hashes a credential, so that caches don't keep long-lived secrets in memory. */
 export function cacheKey(credential: string): string {
   return createHash("sha256").update(credential).digest("base64url");
 }

@@ -1,19 +1,18 @@
-/** The reason with which a login ends the earlier session of its browser. */
+/** The revocation reason for a session that a new login replaces. */
 export const NEW_LOGIN_REASON = "new login in the same browser";
 
 const MAX_ENTRIES = 10_000;
-/** An ended session stays ended. Any other refusal may be that of a node that lags. */
+/** Revocation and expiration are permanent, but other rejections may come from a lagging node. */
 const TTL_MS = { ended: 60_000, other: 1000 };
 
-/** Why a session token was refused. */
 export interface Rejection {
   readonly code: string;
   readonly message: string;
-  /** Whether a login has replaced the session. Absent until a page needs to know. */
+  /** Whether a login replaced the session. Fetched on demand. */
   isReplaced?: boolean | Promise<boolean>;
 }
 
-/** Keeps refusals for a while, so that a dead cookie does not cost a request to a node each time. */
+/** Caches rejections, so that an invalid cookie doesn't cause a request to a node every time. */
 export class RejectionCache {
   readonly #entries = new Map<string, { readonly rejection: Rejection; readonly untilMs: number }>();
 

@@ -2,16 +2,15 @@ import { type CurfewError, LoginRequired } from "../../errors.js";
 import type { Verifier } from "../../verifier/verifier.js";
 import type { ActiveSession, Login, SessionChecker } from "./checker.js";
 
-/** How often a watch looks into the memory of the verifier, and how often it may ask a node. */
+/** How often a watch checks the verifier's local state. */
 const POLL_INTERVAL_MS = 500;
 const REMOTE_CHECK_INTERVAL_MS = 1000;
-/** While the verifier is stale, all watches want to ask. More at once would overload a cluster that is already in trouble. */
+/** While the verifier is stale, every watch falls back to the nodes. This limit protects a struggling cluster. */
 const MAX_CONCURRENT_CHECKS = 32;
 let checksInFlight = 0;
 
-/** What a watch tells. */
 export interface WatchEvents {
-  /** The session has a new JWT, perhaps with other claims. */
+  /** Called with the session's latest JWT, whose claims may have changed. */
   readonly onRenew: (session: ActiveSession) => void;
   readonly onEnd: (reason: CurfewError) => void;
 }
@@ -42,7 +41,7 @@ export class SessionWatch {
     this.#schedulePoll(POLL_INTERVAL_MS * Math.random());
   }
 
-  /** Ends the watch without an event. */
+  /** Stops the watch without calling `onEnd`. */
   close(): void {
     this.#isClosed = true;
     this.#unwatch();
@@ -52,13 +51,13 @@ export class SessionWatch {
   #track(session: ActiveSession): void {
     this.#unwatch();
     this.#session = session;
-    // A random moment: after a restart, thousands of clients connect at once, and would renew at once.
+    // Add jitter, so that clients that reconnect together after a restart don't renew together.
     const lifetimeFraction = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
     const nowMs = this.#verifier.core.nowMs();
     this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * lifetimeFraction;
     this.#unwatch = this.#verifier.watch(session, (code) => {
       if (code === "session_revoked") this.#end(new LoginRequired("the session was revoked", { code, status: 401 }));
-      // `verifier_stale`: there are too many watches. Then the next look finds a revocation.
+      // `verifier_stale` means that there are too many watches. Polling still detects a revocation.
       else if (code !== "verifier_stale") this.#renewAtMs = 0;
     });
   }
@@ -86,7 +85,7 @@ export class SessionWatch {
       this.#track(session);
       this.#events.onRenew(session);
     } catch (error) {
-      // After a change, the old claims must not go on just because no node tells the new ones.
+      // An outage must not keep an expired JWT or outdated claims in use.
       const { core } = this.#verifier;
       const isJwtInvalid = this.#session.expiresAt.getTime() < core.nowMs() || core.revocations.revocationReason(this.#session.claims) !== null;
       if (isJwtInvalid || error instanceof LoginRequired) this.#end(error as CurfewError);

@@ -1,4 +1,4 @@
 import adapter from "@sveltejs/adapter-node";
 
-// The check of SvelteKit would hide that of the package.
+// Disable SvelteKit's CSRF check, which would mask Curfew's.
 export default { kit: { adapter: adapter({ precompress: false }), csrf: { trustedOrigins: ["*"] } } };

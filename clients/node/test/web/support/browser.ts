@@ -5,11 +5,11 @@ export interface Page {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly text: string;
-  /** The member `code` of a problem document. */
+  /** The `code` field of a problem document. */
   readonly code: string | undefined;
 }
 
-/** Keeps cookies as a browser does, and sends the headers that a test asks for. */
+/** An HTTP client with a cookie jar. */
 export class Browser {
   readonly cookies = new Map<string, string>();
   readonly origin: string;
@@ -26,7 +26,7 @@ export class Browser {
     return this.#read(await this.open("POST", path, headers, body));
   }
 
-  /** Resolves as soon as the response begins. */
+  /** Resolves as soon as the response headers arrive. */
   open(method: string, path: string, headers: Record<string, string> = {}, body = ""): Promise<IncomingMessage> {
     const cookie = [...this.cookies].map(([name, value]) => `${name}=${value}`).join("; ");
     const allHeaders = { ...(cookie === "" ? {} : { cookie }), ...headers };

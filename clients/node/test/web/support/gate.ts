@@ -1,12 +1,11 @@
 import { createServer, request as send } from "node:http";
 import type { AddressInfo } from "node:net";
 
-/** A proxy in front of a node, which counts the requests and can refuse one. */
+/** A proxy in front of a node that counts requests and can reject them. */
 export interface NodeProxy {
   readonly url: string;
-  /** The number of `authenticate` requests so far. */
   readonly authenticateCount: () => number;
-  /** Answers the next request for this path with 400, as a node does that does not know a member. */
+  /** Returns 400 for the next request to this path, as a node does for an unknown field. */
   readonly rejectOnce: (path: string) => void;
   readonly close: () => void;
 }

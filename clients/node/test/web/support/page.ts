@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-/** Whether a program of the page belongs to the application for Next.js. */
 export function isNextExample(name: string): boolean {
   return name.startsWith("app/") || name === "proxy.js";
 }
@@ -38,7 +37,7 @@ export async function verifierExample(): Promise<string> {
   return example;
 }
 
-/** The programs by the names in their first lines. One without a name imports no package of ours: it is only a part. */
+/** Returns the code blocks that import Curfew. Each must start with a comment that contains its file name. */
 function extractExamples(page: string): [name: string, text: string][] {
   const examples = codeBlocks(page).filter((text) => text.includes('"curfew'));
   return examples.map((text) => {

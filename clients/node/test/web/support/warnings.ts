@@ -1,6 +1,6 @@
 import type { TestContext } from "node:test";
 
-/** Collects the warnings of the process until the test ends. */
+/** Collects process warnings until the test ends. */
 export function collectWarnings(t: TestContext): string[] {
   const messages: string[] = [];
   t.mock.method(process, "emitWarning", (warning: string | Error) => messages.push(String(warning)));

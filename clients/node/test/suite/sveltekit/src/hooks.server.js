@@ -8,7 +8,7 @@ export function init() {
 }
 
 export function handle({ event, resolve }) {
-  // Without `ORIGIN`, the adapter takes each request for HTTPS.
+  // Without `ORIGIN`, the adapter assumes HTTPS.
   const forwarded = { secure: false, httpVersion: event.platform.req.httpVersion };
   return sessions.fetch(event.request, (session) => ((event.locals.curfew = session), resolve(event)), forwarded);
 }
