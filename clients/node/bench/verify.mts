@@ -5,7 +5,7 @@
  *     npm run bench
  */
 import { createLocalJWKSet, jwtVerify } from "jose";
-import { sessionId, TestVerifier } from "../test/support/scenario.js";
+import { sessionId, TestVerifier } from "../test/support/test-verifier.js";
 
 const ROUNDS = 9;
 const ROUND_MS = 250;

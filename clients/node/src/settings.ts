@@ -1,6 +1,6 @@
 import { readFileSync } from "./builtins.js";
 import { ApiKeyRefused, SettingsError } from "./errors.js";
-import { markRealClusterUsed, activeFakeCluster } from "./stand-in.js";
+import { markRealClusterUsed, activeFakeCluster } from "./fake-cluster-hook.js";
 
 /**
  * The settings shared by the client, the verifier, and the web integrations. Each has a default, and most can be set in

@@ -10,7 +10,7 @@
  * @module
  */
 import { SettingsError } from "./errors.js";
-import { globalState } from "./stand-in.js";
+import { globalState } from "./fake-cluster-hook.js";
 import { TestCluster } from "./testing/cluster.js";
 
 export type { RotatingTestLogin, TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";

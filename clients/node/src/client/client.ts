@@ -1,5 +1,5 @@
 import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
-import { FailoverTransport } from "./caller.js";
+import { FailoverTransport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
 import { resolveSettings, type Settings } from "../settings.js";

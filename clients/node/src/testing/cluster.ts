@@ -2,7 +2,7 @@ import type { SessionShape } from "../client/api.js";
 import { idTokenField } from "../client/id-token.js";
 import type { Untyped } from "../client/untyped.js";
 import type { HttpResponse } from "../http/http.js";
-import type { VerifierHandle, FakeRequest } from "../stand-in.js";
+import type { VerifierHandle, FakeRequest } from "../fake-cluster-hook.js";
 import type { Clock } from "../verifier/clock.js";
 import { DELIVERY_ATTRIBUTE } from "../web/cookies/refresh-tokens.js";
 import { REFRESH_SUFFIX } from "../web/cookies/session-cookie.js";

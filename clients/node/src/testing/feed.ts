@@ -1,9 +1,9 @@
 /** Signs the fake cluster's JWTs and notifies its verifiers of keys and revocations, without timers or sockets. */
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { readIssuers } from "../settings.js";
-import type { VerifierHandle } from "../stand-in.js";
+import type { VerifierHandle } from "../fake-cluster-hook.js";
 import { parseJwks } from "../verifier/tokens/keys.js";
-import type { Revocation } from "../verifier/memory.js";
+import type { Revocation } from "../verifier/revocation-store.js";
 import type { SessionRecord } from "./store.js";
 
 const KID = "stand-in";

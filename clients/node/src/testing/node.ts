@@ -2,9 +2,9 @@
 import type { ChildProcess } from "node:child_process";
 import type { AddressInfo } from "node:net";
 import { http, randomBytes, sleep } from "../builtins.js";
-import { globalState } from "../stand-in.js";
+import { globalState } from "../fake-cluster-hook.js";
 import { createServer, fs, path, spawn, tmpdir } from "./builtins.js";
-import { findBinary } from "./program.js";
+import { findBinary } from "./binary.js";
 
 const START_TIMEOUT_MS = 60_000;
 const START_ATTEMPTS = 3;

@@ -2,7 +2,7 @@
 import type { AuthenticateRequest, RevokeRequest } from "../client/api.js";
 import { CurfewError } from "../errors.js";
 import type { HttpResponse } from "../http/http.js";
-import type { FakeRequest } from "../stand-in.js";
+import type { FakeRequest } from "../fake-cluster-hook.js";
 import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
 import type { Feed } from "./feed.js";

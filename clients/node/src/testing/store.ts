@@ -4,7 +4,7 @@ import type { ActorRequest, ChangeRequest, FactorRequest, FactorShape, SessionSh
 import { RequestRefused } from "../errors.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
-import { NEW_LOGIN_REASON } from "../web/identity/refusals.js";
+import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
 import type { Feed } from "./feed.js";
 import { Rotation } from "./rotation.js";
 

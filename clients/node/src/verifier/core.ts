@@ -9,10 +9,10 @@ import { ClockMonitor, type Clock, type ClockReading } from "./clock.js";
 import { maxDrift, isLeaseValid, longerLease, type Lease } from "./freshness.js";
 import { parseStrictObject } from "./tokens/json.js";
 import { checkSignature, CLAIMS_DEPTH_MAX, InvalidJwt, parseJwt, readClaims, type Claims } from "./tokens/jwt.js";
-import { KeyFetchState } from "./tokens/key-requests.js";
+import { KeyFetchState } from "./tokens/key-fetch-state.js";
 import type { Keys, PublicKey } from "./tokens/keys.js";
-import { RevocationStore, type RevocationReason, type Revocation } from "./memory.js";
-import { GenerationalCache } from "./tokens/seen.js";
+import { RevocationStore, type RevocationReason, type Revocation } from "./revocation-store.js";
+import { GenerationalCache } from "./tokens/cache.js";
 import { verifiedSession, type VerifiedSession } from "./session.js";
 
 /** If cluster time moves back further than this, the lease is dropped. Nodes retain revocations beyond this margin. */

@@ -1,7 +1,7 @@
 import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
-import { activeFakeCluster } from "../stand-in.js";
-import { FeedClient, ApiKeyRejected } from "./network/caller.js";
+import { activeFakeCluster } from "../fake-cluster-hook.js";
+import { FeedClient, ApiKeyRejected } from "./network/feed-client.js";
 import { SystemClock } from "./clock.js";
 import { Core } from "./core.js";
 import { Follower } from "./network/follower.js";

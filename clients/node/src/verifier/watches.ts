@@ -1,6 +1,6 @@
 /** Notifies callers when the session of an accepted JWT is revoked. */
 import type { RefusedCode } from "../errors.js";
-import type { RevocationStore, Revocation } from "./memory.js";
+import type { RevocationStore, Revocation } from "./revocation-store.js";
 import { kidOf, type VerifiedSession } from "./session.js";
 import type { FeedListener } from "./feed/tracker.js";
 

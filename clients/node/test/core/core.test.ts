@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Core } from "../../src/verifier/core.js";
-import { RevocationStore } from "../../src/verifier/memory.js";
-import { sessionId, TestVerifier } from "../support/scenario.js";
+import { RevocationStore } from "../../src/verifier/revocation-store.js";
+import { sessionId, TestVerifier } from "../support/test-verifier.js";
 
 const ADA = sessionId("a");
 

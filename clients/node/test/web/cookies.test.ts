@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cookieValues, serializeCookie } from "../../src/web/cookies/cookies.js";
 import { CrossSitePolicy } from "../../src/web/cookies/cross-site.js";
-import { JwtCache } from "../../src/web/identity/jwt-memory.js";
+import { JwtCache } from "../../src/web/identity/jwt-cache.js";
 import type { WebRequest } from "../../src/web/request.js";
 import { SessionCookie } from "../../src/web/cookies/session-cookie.js";
 import type { WebSettings } from "../../src/web/sessions.js";

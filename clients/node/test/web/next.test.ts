@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import { freePorts } from "../../src/testing/node.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser, type Page } from "./support/browser.js";
-import { isNextExample, writeExamples } from "./support/page.js";
+import { isNextExample, writeExamples } from "./support/examples.js";
 
 const FOLDER = resolve("build/next");
 const NEXT = resolve("node_modules/next/dist/bin/next");

@@ -8,7 +8,7 @@ import { readJwt } from "../../src/web/identity/jwt.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { type NodeProxy, startProxy } from "./support/gate.js";
+import { type NodeProxy, startProxy } from "./support/proxy.js";
 import { listen, type TestServer } from "./support/server.js";
 
 describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {

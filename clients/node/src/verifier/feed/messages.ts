@@ -5,7 +5,7 @@
 import type { Heartbeat } from "../freshness.js";
 import { isInteger, isIntegerLiteral, parseStrictObject } from "../tokens/json.js";
 import { isSessionId } from "../tokens/jwt.js";
-import type { Revocation } from "../memory.js";
+import type { Revocation } from "../revocation-store.js";
 
 export class InvalidMessage extends Error {}
 

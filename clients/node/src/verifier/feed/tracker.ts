@@ -9,7 +9,7 @@
 import type { ClockReading } from "../clock.js";
 import type { Core } from "../core.js";
 import { Anchors, isLeaseValid } from "../freshness.js";
-import type { Revocation } from "../memory.js";
+import type { Revocation } from "../revocation-store.js";
 import { Message, parsePosition, InvalidMessage, type Position, type FreshnessFields } from "./messages.js";
 import { EventParser, type ServerEvent } from "./sse.js";
 import { StreamState, type AckUrgency } from "./stream.js";

@@ -1,8 +1,8 @@
 /** Follows one node at a time: fetches the revocation list if necessary, then reads the stream. */
 import { NodeError } from "../../http/http.js";
-import { BadRequest, ApiKeyRejected } from "./caller.js";
+import { BadRequest, ApiKeyRejected } from "./feed-client.js";
 import { formatPosition } from "../feed/messages.js";
-import { NodeSelector, type DisconnectReason } from "./nodes.js";
+import { NodeSelector, type DisconnectReason } from "./node-selector.js";
 import { ResyncRequired, StaleNode, Subscription, type FeedContext } from "./subscription.js";
 import type { ReadResult } from "../feed/tracker.js";
 import { newNonce, WakeableTimer } from "./wait.js";

@@ -1,5 +1,5 @@
 /** Fetches the cluster's public keys at startup, when they change, and at least every five minutes. */
-import type { FeedClient } from "./caller.js";
+import type { FeedClient } from "./feed-client.js";
 import type { Core } from "../core.js";
 import { JWKS_MAX_BYTES, parseJwks } from "../tokens/keys.js";
 import { Message } from "../feed/messages.js";

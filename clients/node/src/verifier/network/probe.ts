@@ -4,7 +4,7 @@
  * The stream stays open during the search, because the node or this process may just have been starved of CPU. A new
  * stream would not help in that case, and every closed stream makes confirmed revocations wait for a full lease.
  */
-import type { FeedClient } from "./caller.js";
+import type { FeedClient } from "./feed-client.js";
 import type { Core } from "../core.js";
 import { isLeaseValid } from "../freshness.js";
 import { withJitter, WakeableTimer } from "./wait.js";

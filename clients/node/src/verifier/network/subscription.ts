@@ -1,10 +1,10 @@
 /** Reads one revocation stream and acknowledges its events. */
 import type { IncomingMessage } from "node:http";
 import { NodeError } from "../../http/http.js";
-import type { FeedClient } from "./caller.js";
+import type { FeedClient } from "./feed-client.js";
 import type { Core } from "../core.js";
 import { formatPosition } from "../feed/messages.js";
-import { MIN_HEARTBEAT_TIMEOUT_MS, heartbeatTimeoutMs, type NodeSelector } from "./nodes.js";
+import { MIN_HEARTBEAT_TIMEOUT_MS, heartbeatTimeoutMs, type NodeSelector } from "./node-selector.js";
 import { findFresherNode } from "./probe.js";
 import type { ReadResult, Tracker } from "../feed/tracker.js";
 import { withJitter, newNonce } from "./wait.js";

@@ -1,5 +1,5 @@
 import { SettingsError } from "../../errors.js";
-import { isLoopback } from "./place.js";
+import { isLoopback } from "./environment.js";
 import { hostnameOf, isHandshake, type WebRequest } from "../request.js";
 
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);

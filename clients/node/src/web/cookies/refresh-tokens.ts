@@ -1,7 +1,7 @@
 import type { SessionShape } from "../../client/api.js";
 import { LoginRequired } from "../../errors.js";
 import type { WebRequest } from "../request.js";
-import { maxAgeOf } from "./cookie-ends.js";
+import { maxAgeOf } from "./cookie-expiry.js";
 import type { WebResponse } from "./cookie-state.js";
 import type { Cookie } from "./cookies.js";
 import { type FoundCookie, isRefreshToken, type SessionCookie } from "./session-cookie.js";

@@ -1,9 +1,9 @@
 import type { SessionShape } from "../../client/api.js";
 import { SettingsError } from "../../errors.js";
-import { maxAgeOf } from "./cookie-ends.js";
+import { maxAgeOf } from "./cookie-expiry.js";
 import { type Cookie, cookieValues } from "./cookies.js";
 import type { CrossSitePolicy } from "./cross-site.js";
-import { isPlainLoopback, type Environment, detectEnvironment } from "./place.js";
+import { isPlainLoopback, type Environment, detectEnvironment } from "./environment.js";
 import type { WebRequest } from "../request.js";
 
 /** Settings for the session cookie. */

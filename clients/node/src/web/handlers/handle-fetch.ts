@@ -1,6 +1,6 @@
 import { CurfewError } from "../../errors.js";
 import { reportProblem } from "../../problem.js";
-import { warnAboutMissingReset } from "../cut-warning.js";
+import { warnAboutMissingReset } from "../truncation-warning.js";
 import { type Forwarded, fromFetch, isHandshake } from "../request.js";
 import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";

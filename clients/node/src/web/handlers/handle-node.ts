@@ -1,7 +1,7 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { CurfewError } from "../../errors.js";
 import { type Answer, NODE_STATUS_HEADER, reportProblem } from "../../problem.js";
-import { warnAboutMissingReset } from "../cut-warning.js";
+import { warnAboutMissingReset } from "../truncation-warning.js";
 import { closeWithSession } from "./handle-upgrade.js";
 import { type Forwarded, fromNode, isHandshake } from "../request.js";
 import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";

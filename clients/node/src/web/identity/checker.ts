@@ -3,10 +3,10 @@ import type { AuthenticatedSession, Client } from "../../client/client.js";
 import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
-import { CookieExpiryTracker } from "../cookies/cookie-ends.js";
-import { JwtCache, cacheKey } from "./jwt-memory.js";
+import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
+import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
-import { NEW_LOGIN_REASON, RejectionCache } from "./refusals.js";
+import { NEW_LOGIN_REASON, RejectionCache } from "./rejection-cache.js";
 
 /** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
 const CHECK_TIMEOUT_MS = 3000;

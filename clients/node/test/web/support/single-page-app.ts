@@ -4,7 +4,7 @@ import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { freePorts } from "../../../src/testing/node.js";
 import { type Cluster, waitUntil } from "../../support/cluster.js";
-import { createProject } from "./page.js";
+import { createProject } from "./examples.js";
 
 export interface Example {
   readonly url: string;

@@ -4,7 +4,7 @@ import type { StartedSession } from "../client/client.js";
 import { CurfewError, LoginRequired, RequestRefused } from "../errors.js";
 import type { PresentedCredential } from "./identity/identify.js";
 import { peekClaims } from "./identity/jwt.js";
-import { NEW_LOGIN_REASON } from "./identity/refusals.js";
+import { NEW_LOGIN_REASON } from "./identity/rejection-cache.js";
 import type { Services } from "./services.js";
 
 /** Describes a refresh token as a credential to revoke. For that purpose, nodes accept it as a session token. */

@@ -4,8 +4,8 @@ import { LoginRequired, Unavailable, type CurfewError } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
 import { withHttpProperties } from "../problem.js";
 import type { ResolvedSettings } from "../settings.js";
-import { activeFakeCluster } from "../stand-in.js";
-import { parseResponse, type Failure } from "./answer.js";
+import { activeFakeCluster } from "../fake-cluster-hook.js";
+import { parseResponse, type Failure } from "./response.js";
 import { NodeList } from "./node-list.js";
 
 const ATTEMPT_TIMEOUT_MS = 3_000;

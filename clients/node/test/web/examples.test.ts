@@ -10,7 +10,7 @@ import { WebSocket } from "ws";
 import { freePorts } from "../../src/testing/node.js";
 import { Cluster, missingBinary, binary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { isNextExample, verifierExample, writeExamples } from "./support/page.js";
+import { isNextExample, verifierExample, writeExamples } from "./support/examples.js";
 
 const FOLDER = resolve("build/page");
 const exec = promisify(execFile);
