@@ -197,7 +197,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/use/node.md",
         "node --env-file",
-        "clients/node/test/web/page.test.ts runs the program",
+        "clients/node/test/web/examples.test.ts runs the program",
     ),
     ("docs/use/python.md", "pip install", "it installs packages"),
     (
@@ -236,10 +236,13 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ),
     (
         "docs/use/verifiers.md",
-        "clients/node/test/web/support/page.ts",
+        "clients/node/test/web/support/examples.ts",
     ),
     ("docs/use/verifiers.md", "clients/python/tests/web/page.py"),
-    ("docs/use/node.md", "clients/node/test/web/support/page.ts"),
+    (
+        "docs/use/node.md",
+        "clients/node/test/web/support/examples.ts",
+    ),
     ("docs/use/python.md", "clients/python/tests/web/page.py"),
     (
         "docs/use/single-page-apps.md",
