@@ -14,75 +14,77 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
-from cluster import PROGRAM, Cluster
+from cluster import BINARY, Cluster
 
 from curfew import Client, SettingsOptions, Verifier
 from curfew.verify import verdict
 
 PROCESSES = 100
 ROUNDS = 20
-NUMBER = 8
+TIMESTAMP_BYTES = 8
 """The bytes of a time in a pipe: nanoseconds of the monotonic clock, which all processes share."""
 
 
-def serve(verifier: Verifier, jwts: int, refusals: int) -> None:
+def serve(verifier: Verifier, jwt_pipe: int, report_pipe: int) -> None:
     """Reads a JWT, says when it is accepted, and then when it is refused."""
-    with os.fdopen(jwts, "r") as lines:
+    with os.fdopen(jwt_pipe, "r") as lines:
         for line in lines:
-            jwt, heard = line.strip(), Queue[str]()
+            jwt, codes = line.strip(), Queue[str]()
             while verdict(verifier, jwt) != "accepted":
                 verifier.ready(60)  # a busy machine
-            verifier.watch(verifier.verify(jwt), heard.put)
-            os.write(refusals, bytes(NUMBER))
-            heard.get()
+            verifier.watch(verifier.verify(jwt), codes.put)
+            os.write(report_pipe, bytes(TIMESTAMP_BYTES))
+            codes.get()
             assert verdict(verifier, jwt) != "accepted"
-            os.write(refusals, time.monotonic_ns().to_bytes(NUMBER, "big"))
+            os.write(report_pipe, time.monotonic_ns().to_bytes(TIMESTAMP_BYTES, "big"))
 
 
-def start(verifier: Verifier, refusals: int) -> int:
+def start(verifier: Verifier, report_pipe: int) -> int:
     """Forks a process; returns the pipe to it."""
-    jwts, to_child = os.pipe()
+    jwt_pipe, to_child = os.pipe()
     if os.fork() == 0:
         try:
             os.close(to_child)
             verifier.ready(60)
-            os.write(refusals, bytes(NUMBER))
-            serve(verifier, jwts, refusals)
+            os.write(report_pipe, bytes(TIMESTAMP_BYTES))
+            serve(verifier, jwt_pipe, report_pipe)
         finally:
             os._exit(0)
-    os.close(jwts)
+    os.close(jwt_pipe)
     return to_child
 
 
 def main() -> None:
     """Prints the medians over all rounds."""
-    if not PROGRAM.exists():
+    if not BINARY.exists():
         sys.exit("there is no program curfew; set CURFEW_BIN to it")
     with Cluster() as cluster:
         settings: SettingsOptions = {"nodes": cluster.urls, "api_key": cluster.key}
-        answers, refusals = os.pipe()
+        reports, report_pipe = os.pipe()
 
-        def times() -> list[int]:
-            return sorted(int.from_bytes(os.read(answers, NUMBER), "big") for _ in range(PROCESSES))
+        def read_timestamps() -> list[int]:
+            return sorted(int.from_bytes(os.read(reports, TIMESTAMP_BYTES), "big") for _ in range(PROCESSES))
 
         with Verifier(**settings) as verifier, Client(**settings) as client:
-            pipes = [start(verifier, refusals) for _ in range(PROCESSES)]
-            times()
-            middles, lasts = [], []
+            pipes = [start(verifier, report_pipe) for _ in range(PROCESSES)]
+            read_timestamps()
+            medians, maximums = [], []
             for _ in range(ROUNDS):
                 session = client.start("ada")
                 for pipe in pipes:
                     os.write(pipe, f"{session['session_jwt']}\n".encode())
-                times()
+                read_timestamps()
                 client.revoke(session_token=session["session_token"])
                 acknowledged = time.monotonic_ns()
-                refused = [max(it - acknowledged, 0) / 1_000_000 for it in times()]  # most are sooner
-                middles.append(median(refused))
-                lasts.append(refused[-1])
+                delays_ms = [
+                    max(rejected_at - acknowledged, 0) / 1_000_000 for rejected_at in read_timestamps()
+                ]  # most are sooner
+                medians.append(median(delays_ms))
+                maximums.append(delays_ms[-1])
             for pipe in pipes:
                 os.close(pipe)
         print(f"{PROCESSES} processes refuse a revoked session, after the acknowledgement (medians of {ROUNDS}):")
-        print(f"half of them within {median(middles):.1f} ms, the last one after {median(lasts):.1f} ms")
+        print(f"half of them within {median(medians):.1f} ms, the last one after {median(maximums):.1f} ms")
 
 
 if __name__ == "__main__":

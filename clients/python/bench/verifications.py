@@ -19,7 +19,7 @@ from signer import ISSUER, PUBLIC_KEY, fresh_core, sign
 
 from curfew import Verifier
 from curfew._process import PerProcess
-from curfew._verifier.following import Following
+from curfew._verifier.subscription import Subscription
 from curfew.settings import Settings
 
 if TYPE_CHECKING:
@@ -33,23 +33,23 @@ REPEATS = 20
 
 def rate(verify: Callable[[str], dict[str, Any]], jwts: list[bytes]) -> float:
     """Verifications in a second of processor time. Each JWT is a new text, as in a request."""
-    begun = time.process_time()
+    started_at = time.process_time()
     for jwt in jwts:
         assert verify(jwt.decode())["sub"] == "ada"
-    return len(jwts) / (time.process_time() - begun)
+    return len(jwts) / (time.process_time() - started_at)
 
 
 def main() -> None:
     """Prints the medians of alternating rounds."""
     jwts = [sign(int(time.time()), jti=f"{number:022}").encode() for number in range(JWTS)]
     verifier = Verifier.__new__(Verifier)  # without the threads that follow a node
-    verifier._following = PerProcess(lambda: Following(Settings.load(api_key="none")))
-    verifier._following.get().has_started = True
+    verifier._subscription = PerProcess(lambda: Subscription(Settings.load(api_key="none")))
+    verifier._subscription.get().has_started = True
 
-    def curfew(jwt: str) -> dict[str, Any]:
+    def verify_with_curfew(jwt: str) -> dict[str, Any]:
         return verifier.verify(jwt).claims
 
-    def beside(jwt: str) -> dict[str, Any]:
+    def verify_with_pyjwt(jwt: str) -> dict[str, Any]:
         claims: dict[str, Any] = pyjwt.decode(
             jwt, PUBLIC_KEY, algorithms=["ES256"], issuer=ISSUER, audience="curfew", leeway=5
         )
@@ -58,12 +58,12 @@ def main() -> None:
     rates: dict[str, list[float]] = {"PyJWT": [], "curfew, new JWT": [], "curfew, JWT seen before": []}
     for _ in range(ROUNDS):
         verifier._feed.core = fresh_core()
-        rates["PyJWT"].append(rate(beside, jwts))
-        rates["curfew, new JWT"].append(rate(curfew, jwts))
-        rates["curfew, JWT seen before"].append(rate(curfew, jwts * REPEATS))
-    for name, found in rates.items():
-        times = median(one / other for one, other in zip(found, rates["PyJWT"], strict=True))
-        print(f"{name:<24}{median(found):>10,.0f} /s {times:>8.2f} x PyJWT")
+        rates["PyJWT"].append(rate(verify_with_pyjwt, jwts))
+        rates["curfew, new JWT"].append(rate(verify_with_curfew, jwts))
+        rates["curfew, JWT seen before"].append(rate(verify_with_curfew, jwts * REPEATS))
+    for name, samples in rates.items():
+        speedup = median(sample / baseline for sample, baseline in zip(samples, rates["PyJWT"], strict=True))
+        print(f"{name:<24}{median(samples):>10,.0f} /s {speedup:>8.2f} x PyJWT")
 
 
 if __name__ == "__main__":

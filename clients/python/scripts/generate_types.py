@@ -27,7 +27,7 @@ POSITIONAL = {"StartRequest": {"user_id"}}
 """Fields that a method takes as separate parameters, and that are therefore omitted from its options."""
 ADDED_FIELDS = {"SessionShape": {"rotation"}, "StoreReport": {"has_visible_users"}}
 """Fields that were added to a released type. They are optional, because older programs and nodes omit them."""
-HEAD = '''\
+HEADER = '''\
 """The requests and responses of the HTTP API, as docs/reference/openapi.json describes them.
 
 scripts/generate_types.py has made this file from a node's ``/openapi.json``. In a response, a member that is
@@ -45,65 +45,65 @@ from ._typing import NotRequired
 def render(api: dict[str, Any]) -> str:
     """The source of the module."""
     schemas = api["components"]["schemas"]
-    bodies = [api["paths"][path][method] for path, method in OPERATIONS]
-    requests = [name for body in bodies for name in _named(body.get("requestBody"), schemas)]
+    operations = [api["paths"][path][method] for path, method in OPERATIONS]
+    requests = [name for operation in operations for name in _referenced_schemas(operation.get("requestBody"), schemas)]
     responses = [
         name
-        for body in bodies
-        for status, response in body["responses"].items()
+        for operation in operations
+        for status, response in operation["responses"].items()
         if status.startswith("2")
-        for name in _named(response["content"]["application/json"], schemas)
+        for name in _referenced_schemas(response["content"]["application/json"], schemas)
     ]
     parts = [_render(name, schemas[name], name in requests) for name in dict.fromkeys([*requests, *responses])]
-    source = HEAD + "\n" + "\n\n".join(parts)
+    source = HEADER + "\n" + "\n\n".join(parts)
     command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(FILE), "-"]
     return subprocess.run(command, input=source, capture_output=True, check=True, text=True).stdout
 
 
-def _named(value: Any, schemas: dict[str, Any]) -> list[str]:
+def _referenced_schemas(value: Any, schemas: dict[str, Any]) -> list[str]:
     """The schemas that a value refers to, each after those that it needs itself."""
     if isinstance(value, list):
-        return [name for it in value for name in _named(it, schemas)]
+        return [name for item in value for name in _referenced_schemas(item, schemas)]
     if not isinstance(value, dict):
         return []
     if "$ref" in value:
         name = value["$ref"].rpartition("/")[2]
-        return [*_named(schemas[name], schemas), name]
-    return [name for it in value.values() for name in _named(it, schemas)]
+        return [*_referenced_schemas(schemas[name], schemas), name]
+    return [name for child in value.values() for name in _referenced_schemas(child, schemas)]
 
 
 def _render(name: str, schema: dict[str, Any], is_request: bool) -> str:
-    says = textwrap.fill(schema.get("description", "A part of a response."), 100)
+    description = textwrap.fill(schema.get("description", "A part of a response."), 100)
     if "properties" not in schema:
-        return f'{_public(name)} = {_type(schema)}\n"""{says}"""'
-    lines = [f"class {_public(name)}(TypedDict):", textwrap.indent(f'"""{says}"""', "    "), ""]
-    for member, value in schema["properties"].items():
-        if member in POSITIONAL.get(name, ()):
+        return f'{_public_name(name)} = {_type(schema)}\n"""{description}"""'
+    lines = [f"class {_public_name(name)}(TypedDict):", textwrap.indent(f'"""{description}"""', "    "), ""]
+    for field, value in schema["properties"].items():
+        if field in POSITIONAL.get(name, ()):
             continue
         kind = _type(value)
-        if not is_request and member not in schema.get("required", ()) and "`null`" not in value.get("description", ""):
+        if not is_request and field not in schema.get("required", ()) and "`null`" not in value.get("description", ""):
             kind = kind.removesuffix(" | None")
-        if member not in schema.get("required", ()) or member in ADDED_FIELDS.get(name, ()):
+        if field not in schema.get("required", ()) or field in ADDED_FIELDS.get(name, ()):
             kind = f"NotRequired[{kind}]"
-        lines.append(f"    {member}: {kind}")
+        lines.append(f"    {field}: {kind}")
         if "description" in value:
             lines.append(textwrap.indent(f'"""{textwrap.fill(value["description"], 100)}"""', "    "))
     return "\n".join(lines)
 
 
-def _public(name: str) -> str:
+def _public_name(name: str) -> str:
     return name.removesuffix("Shape")
 
 
 def _type(schema: dict[str, Any]) -> str:
     if "$ref" in schema:
-        return _public(schema["$ref"].rpartition("/")[2])
+        return _public_name(schema["$ref"].rpartition("/")[2])
     if "const" in schema:
         return f'Literal["{schema["const"]}"]'
     if "enum" in schema:
-        return f"Literal[{', '.join(repr(it) for it in schema['enum'])}]"
+        return f"Literal[{', '.join(repr(value) for value in schema['enum'])}]"
     if "oneOf" in schema or "anyOf" in schema:
-        return " | ".join(_type(it) for it in schema.get("oneOf") or schema["anyOf"])
+        return " | ".join(_type(variant) for variant in schema.get("oneOf") or schema["anyOf"])
     kinds = schema["type"] if isinstance(schema["type"], list) else [schema["type"]]
     names = {"string": "str", "integer": "int", "boolean": "bool", "null": "None", "object": "dict[str, Any]"}
     return " | ".join(f"list[{_type(schema['items'])}]" if kind == "array" else names[kind] for kind in kinds)

@@ -23,22 +23,22 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 T = TypeVar("T")
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 http = httpx.Client(timeout=5, trust_env=False)
 atexit.register(http.close)
-PROGRAM = Path(os.environ.get("CURFEW_BIN") or Path(__file__).parents[3] / "target/debug/curfew").absolute()
+BINARY = Path(os.environ.get("CURFEW_BIN") or Path(__file__).parents[3] / "target/debug/curfew").absolute()
 
 
-def wait_until(what: str, is_so: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
+def wait_until(description: str, condition: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
     """Waits for a fact, and returns it; fails if it does not come true."""
     deadline = time.monotonic() + seconds
-    while not (fact := is_so()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
         time.sleep(0.005)
-    return fact
+    return result
 
 
-def certificate(folder: Path) -> tuple[str, str]:
+def create_certificate(directory: Path) -> tuple[str, str]:
     """A certificate for 127.0.0.1 that has signed itself; returns the paths of it and of its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
@@ -53,19 +53,19 @@ def certificate(folder: Path) -> tuple[str, str]:
     )
     host = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
     signed = builder.add_extension(host, critical=False).sign(key, SHA256())
-    (folder / "cert.pem").write_bytes(signed.public_bytes(Encoding.PEM))
-    (folder / "key.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    (folder / "key.pem").chmod(0o600)
-    return str(folder / "cert.pem"), str(folder / "key.pem")
+    (directory / "cert.pem").write_bytes(signed.public_bytes(Encoding.PEM))
+    (directory / "key.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    (directory / "key.pem").chmod(0o600)
+    return str(directory / "cert.pem"), str(directory / "key.pem")
 
 
 class Cluster:
     """Nodes that form a cluster. ``settings`` are environment variables for them."""
 
     def __init__(self, size: int = 1, **settings: str) -> None:
-        if not PROGRAM.exists():
+        if not BINARY.exists():
             pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
-        self.nodes = start_nodes(size, program=PROGRAM, settings=settings)
+        self.nodes = start_nodes(size, program=BINARY, settings=settings)
         self.key, self.issuer = self.nodes[0].api_key, self.nodes[0].url
 
     @property
@@ -87,14 +87,14 @@ class Cluster:
                 return response.json()
         raise AssertionError("no node answers")
 
-    def start_session(self, user_id: str, **members: Any) -> dict[str, Any]:
+    def start_session(self, user_id: str, **fields: Any) -> dict[str, Any]:
         """Starts a session; returns the response."""
-        session: dict[str, Any] = self.call("POST", "/v1/sessions", {"user_id": user_id, **members})
+        session: dict[str, Any] = self.call("POST", "/v1/sessions", {"user_id": user_id, **fields})
         return session
 
-    def revoke(self, **members: Any) -> Any:
+    def revoke(self, **fields: Any) -> Any:
         """Revokes sessions, and waits until no node and no verifier accepts them. Returns the confirmation."""
-        return self.call("POST", "/v1/sessions/revoke", {**members, "confirm": "everywhere"})["confirmed"]
+        return self.call("POST", "/v1/sessions/revoke", {**fields, "confirm": "everywhere"})["confirmed"]
 
     def __enter__(self) -> Cluster:
         return self

@@ -35,7 +35,7 @@ def shop(cluster: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 @pytest.fixture(autouse=True)
-def _no_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clear_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """The settings of whoever runs the tests do not count."""
     for name in ("URL", "API_KEY", "KEY_FILE", "ISSUER", "AUDIENCE", "CA_FILE"):
         monkeypatch.delenv(f"CURFEW_{name}", raising=False)

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Heard(NamedTuple):
+class RecordedRequest(NamedTuple):
     """A request."""
 
     method: str
@@ -22,8 +22,8 @@ class Heard(NamedTuple):
 class FakeNode:
     """Gives its answers one after the other, and the last one for ever: a status, a body, and headers."""
 
-    def __init__(self, *answers: tuple[int, Any] | tuple[int, Any, dict[str, str]] | None) -> None:
-        self.heard: list[Heard] = []
+    def __init__(self, *responses: tuple[int, Any] | tuple[int, Any, dict[str, str]] | None) -> None:
+        self.requests: list[RecordedRequest] = []
         node = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -31,12 +31,12 @@ class FakeNode:
 
             def respond(self) -> None:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                answer = answers[min(len(node.heard), len(answers) - 1)]
-                node.heard.append(Heard(self.command, self.path, dict(self.headers)))
+                response = responses[min(len(node.requests), len(responses) - 1)]
+                node.requests.append(RecordedRequest(self.command, self.path, dict(self.headers)))
                 self.close_connection = True
-                if answer is None:  # the connection is lost
+                if response is None:  # the connection is lost
                     return
-                status, body, *headers = answer
+                status, body, *headers = response
                 data = body if isinstance(body, bytes) else json.dumps(body).encode()
                 self.send_response(status)
                 for name, value in (headers[0] if headers else {}).items():

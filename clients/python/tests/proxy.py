@@ -19,25 +19,25 @@ class Proxy:
         self._node = host, int(port)
         self._server = socket.create_server(("127.0.0.1", 0))
         self._sockets: list[socket.socket] = []
-        self._passes = threading.Event()
-        self._passes.set()
-        self.is_cut = False
+        self._forwarding = threading.Event()
+        self._forwarding.set()
+        self.is_disconnected = False
         self.url = f"http://127.0.0.1:{self._server.getsockname()[1]}"
 
-    def cut(self) -> None:
+    def disconnect(self) -> None:
         """Closes all connections, and each new one."""
-        self.is_cut = True
-        for it in self._sockets:
-            _close(it)
+        self.is_disconnected = True
+        for connection in self._sockets:
+            _close(connection)
 
-    def hold(self) -> None:
+    def stall(self) -> None:
         """Keeps the connections open, but passes nothing on."""
-        self._passes.clear()
+        self._forwarding.clear()
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         """Works again."""
-        self.is_cut = False
-        self._passes.set()
+        self.is_disconnected = False
+        self._forwarding.set()
 
     def _serve(self) -> None:
         while True:
@@ -46,7 +46,7 @@ class Proxy:
             except OSError:
                 return
             try:
-                node = None if self.is_cut else socket.create_connection(self._node)
+                node = None if self.is_disconnected else socket.create_connection(self._node)
             except OSError:
                 node = None
             if node is None:
@@ -54,12 +54,12 @@ class Proxy:
                 continue
             self._sockets += [client, node]
             for source, sink in ((client, node), (node, client)):
-                threading.Thread(target=self._pass_on, args=(source, sink), daemon=True).start()
+                threading.Thread(target=self._forward, args=(source, sink), daemon=True).start()
 
-    def _pass_on(self, source: socket.socket, sink: socket.socket) -> None:
+    def _forward(self, source: socket.socket, sink: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
-                self._passes.wait()
+                self._forwarding.wait()
                 sink.sendall(data)
         _close(source)
         _close(sink)
@@ -72,11 +72,11 @@ class Proxy:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         _close(self._server)
-        self._passes.set()
-        self.cut()
+        self._forwarding.set()
+        self.disconnect()
 
 
-def _close(it: socket.socket) -> None:
+def _close(connection: socket.socket) -> None:
     with contextlib.suppress(OSError):
-        it.shutdown(socket.SHUT_RDWR)
-    it.close()
+        connection.shutdown(socket.SHUT_RDWR)
+    connection.close()

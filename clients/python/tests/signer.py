@@ -24,7 +24,7 @@ JWKS = json.dumps({"keys": [{**json.loads(ECAlgorithm.to_jwk(PUBLIC_KEY)), "alg"
 
 def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
     """A JWT as a node makes it."""
-    whole = {
+    payload = {
         "iss": ISSUER,
         "sub": "ada",
         "aud": "curfew",
@@ -36,12 +36,12 @@ def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
         "rev": 10,
         **claims,
     }
-    return pyjwt.encode(whole, _KEY, algorithm="ES256", headers={"kid": "k1", "typ": "at+jwt"})
+    return pyjwt.encode(payload, _KEY, algorithm="ES256", headers={"kid": "k1", "typ": "at+jwt"})
 
 
 def fresh_core(until_us: int = 1 << 62, jumps: int = 0) -> Core:
     """A core that knows the key, and is fresh until this moment."""
     core = Core(ISSUER, "curfew", 5, Clocks())
-    core.set_keys(JWKS.encode(), core.keys_wanted)
+    core.set_keys(JWKS.encode(), core.key_fetches_requested)
     core.lease = Lease(jumps, until_us, 0, 2000)
     return core

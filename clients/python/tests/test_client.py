@@ -35,13 +35,13 @@ def client(cluster: Cluster) -> Iterator[Client]:
         yield client
 
 
-def test_session_lives_from_start_to_revocation(client: Client) -> None:
+def test_client_creates_changes_and_revokes_a_session(client: Client) -> None:
     started = client.start("ada/1", claims={"role": "user"}, factors=[{"method": "pwd"}])
     session_id, token = started["session"]["session_id"], started["session_token"]
 
     assert client.authenticate(session_token=token)["session"]["user_id"] == "ada/1"
     assert client.get(session_id)["session"]["claims"] == {"role": "user"}
-    assert [it["session_id"] for it in client.list("ada/1")] == [session_id]
+    assert [session["session_id"] for session in client.list("ada/1")] == [session_id]
     changed = client.change(session_id, claims={"role": "admin"}, add_factor={"method": "otp"})
     assert changed["session"]["claims"] == {"role": "admin"}
     with pytest.raises(LoginRequired):
@@ -54,45 +54,45 @@ def test_session_lives_from_start_to_revocation(client: Client) -> None:
     assert ended.value.request_id
     assert changed["session_token"] not in str(ended.value)
     assert list(client.list("ada/1")) == []
-    assert [it["status"] for it in client.list("ada/1", status="all")] == ["revoked"]
+    assert [session["status"] for session in client.list("ada/1", status="all")] == ["revoked"]
 
 
-def test_user_may_have_any_name(client: Client) -> None:
+def test_special_characters_in_user_id_are_escaped(client: Client) -> None:
     for user_id in (".", "..", "a/b?c#d", "%2e", "%2e%2e", "%", "+", " ", "Zoë 👩‍💻"):
         started = client.start(user_id)
-        assert [it["session_id"] for it in client.list(user_id)] == [started["session"]["session_id"]]
+        assert [session["session_id"] for session in client.list(user_id)] == [started["session"]["session_id"]]
 
 
-def test_errors_say_what_to_do(client: Client, cluster: Cluster) -> None:
+def test_error_class_matches_the_failure(client: Client, cluster: Cluster) -> None:
     token = client.start("eve")["session_token"]
     with pytest.raises(StepUpRequired):
         client.authenticate(session_token=token, required_acr="aal3")
     with pytest.raises(LoginRequired):
         client.authenticate(session_token="cft_unknown")
-    with pytest.raises(RequestRefused) as refused:
+    with pytest.raises(RequestRefused) as rejection:
         client.start("eve", ttl_seconds=0)
-    assert refused.value.status == 400
+    assert rejection.value.status == 400
     with pytest.raises(RequestRefused) as missing:
         client.get("ses_AAAAAAAAAAAAAAAAAAAAAA")
     assert missing.value.code == "session_not_found"
-    with Client(nodes=cluster.urls, api_key="cfk_wrong") as stranger, pytest.raises(ApiKeyRefused) as key:
-        stranger.start("eve")
-    assert "cfk_wrong" not in str(key.value)
+    with Client(nodes=cluster.urls, api_key="cfk_wrong") as unauthorized, pytest.raises(ApiKeyRefused) as key_error:
+        unauthorized.start("eve")
+    assert "cfk_wrong" not in str(key_error.value)
 
 
-def test_async_client_does_the_same(cluster: Cluster) -> None:
-    async def live() -> None:
+def test_async_client_creates_changes_and_revokes_sessions(cluster: Cluster) -> None:
+    async def scenario() -> None:
         async with AsyncClient(nodes=cluster.urls, api_key=cluster.key) as client:
             started = await asyncio.gather(*(client.start("bob") for _ in range(5)))
-            listed = [it["session_id"] async for it in client.list("bob")]
-            assert sorted(listed) == sorted(it["session"]["session_id"] for it in started)
+            listed = [session["session_id"] async for session in client.list("bob")]
+            assert sorted(listed) == sorted(response["session"]["session_id"] for response in started)
             changed = await client.change(listed[0], attributes={"theme": "dark"})
             assert (await client.get(listed[0]))["session"]["attributes"] == changed["session"]["attributes"]
             assert (await client.revoke(user_id="bob"))["revoked"] == 5
             with pytest.raises(LoginRequired):
                 await client.authenticate(session_token=started[0]["session_token"])
 
-    asyncio.run(live())
+    asyncio.run(scenario())
 
 
 def test_async_client_serves_several_event_loops(cluster: Cluster) -> None:
@@ -106,16 +106,16 @@ def test_async_client_serves_several_event_loops(cluster: Cluster) -> None:
     assert asyncio.run(start()) != asyncio.run(start())
 
 
-def test_other_routes_take_a_session_token(cluster: Cluster) -> None:
+def test_custom_request_accepts_a_bearer_token(cluster: Cluster) -> None:
     with FakeNode((200, {"devices": []})) as node, Client(nodes=node.url, api_key=cluster.key) as client:
         assert client.request("GET", "/v1/devices", bearer="cft_of_ada") == {"devices": []}
-        assert node.heard[0].headers["Authorization"] == "Bearer cft_of_ada"
+        assert node.requests[0].headers["Authorization"] == "Bearer cft_of_ada"
         with pytest.raises(LoginRequired):
             client.request("GET", "/v1/devices", bearer="no\r\ntoken")
-        assert len(node.heard) == 1
+        assert len(node.requests) == 1
 
 
-def test_dead_node_costs_no_wait_and_comes_last() -> None:
+def test_dead_node_is_skipped_without_delay_and_tried_last() -> None:
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
     with (
         FakeNode(OK) as node,
@@ -134,68 +134,72 @@ def test_dead_node_costs_no_wait_and_comes_last() -> None:
 @pytest.mark.parametrize(
     "failure", [None, problem(503, "no_leader"), problem(504, "outcome_unknown"), (502, b"<html>")]
 )
-def test_write_is_repeated_with_its_key(failure: Any) -> None:
+def test_write_is_retried_with_the_same_idempotency_key(failure: Any) -> None:
     with (
         FakeNode(failure) as bad,
         FakeNode(failure, OK) as good,
         Client(nodes=[bad.url, good.url], api_key="k") as client,
     ):
         client.start("ada")
-        keys = {heard.headers["Idempotency-Key"] for heard in (*bad.heard, *good.heard)}
+        keys = {request.headers["Idempotency-Key"] for request in (*bad.requests, *good.requests)}
         assert len(keys) == 1
-        assert len(good.heard) == 2
+        assert len(good.requests) == 2
         client.start("ada")
-        assert good.heard[-1].headers["Idempotency-Key"] not in keys
+        assert good.requests[-1].headers["Idempotency-Key"] not in keys
 
 
 def test_retry_after_of_all_nodes_is_respected() -> None:
     busy = problem(503, "overloaded", Retry_After="1")
-    with FakeNode(busy, OK) as one, FakeNode(busy, OK) as other, Client(nodes=[one.url, other.url], api_key="k") as it:
-        begun = time.monotonic()
-        it.get("ses_1")
-        assert time.monotonic() - begun >= 1
+    with (
+        FakeNode(busy, OK) as one,
+        FakeNode(busy, OK) as other,
+        Client(nodes=[one.url, other.url], api_key="k") as other_client,
+    ):
+        started_at = time.monotonic()
+        other_client.get("ses_1")
+        assert time.monotonic() - started_at >= 1
     with FakeNode(problem(503, "overloaded", Retry_After="60")) as node:
-        with Client(nodes=node.url, api_key="k") as client, pytest.raises(Unavailable) as busy_for_long:
+        with Client(nodes=node.url, api_key="k") as client, pytest.raises(Unavailable) as overloaded:
             client.get("ses_1")
-        assert (busy_for_long.value.retry_after, busy_for_long.value.code) == (60, "overloaded")
+        assert (overloaded.value.retry_after, overloaded.value.code) == (60, "overloaded")
 
 
-def test_call_ends_at_its_timeout() -> None:
+def test_call_fails_when_timeout_expires() -> None:
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
     with Client(nodes=dead, api_key="k", timeout=0.3) as client:
-        begun = time.monotonic()
+        started_at = time.monotonic()
         with pytest.raises(Unavailable):
             client.start("ada")
-        assert time.monotonic() - begun < 1
+        assert time.monotonic() - started_at < 1
 
 
-def test_last_reason_does_not_hide_the_first() -> None:
+def test_error_includes_reason_for_first_failure() -> None:
     with FakeNode(None, (200, b"{}", {"Content-Length": "9"})) as node:
         with Client(nodes=node.url, api_key="k", timeout=2) as client, pytest.raises(Unavailable) as error:
             client.get("ses_1")
         assert "; on the first attempt: Server disconnected" in str(error.value)
 
 
-def test_read_shows_the_last_write() -> None:
+def test_read_sends_position_of_last_write() -> None:
     written: Any = (201, {}, {"Curfew-Position": "7f3ac210.5"})
     with FakeNode(written, problem(400, "position_ahead"), OK) as node, Client(nodes=node.url, api_key="k") as client:
         client.start("ada")
         client.get("ses_1")
-        assert [heard.headers.get("Curfew-Position") for heard in node.heard] == [None, "7f3ac210.5", None]
+        assert [request.headers.get("Curfew-Position") for request in node.requests] == [None, "7f3ac210.5", None]
 
 
 @pytest.mark.parametrize(
-    "answer", [(302, {}, {"Location": "http://127.0.0.1:1/"}), (200, b"<html>"), (401, b"<html>"), (200, b"")]
+    "response", [(302, {}, {"Location": "http://127.0.0.1:1/"}), (200, b"<html>"), (401, b"<html>"), (200, b"")]
 )
-def test_stranger_at_the_address_is_an_error(answer: Any) -> None:
-    with FakeNode(answer) as node, Client(nodes=node.url, api_key="secret", timeout=0.2) as client:
+def test_non_curfew_response_is_not_an_authentication_error(response: Any) -> None:
+    with FakeNode(response) as node, Client(nodes=node.url, api_key="secret", timeout=0.2) as client:
         with pytest.raises(CurfewError) as error:
             client.get("ses_1")
         assert not isinstance(error.value, (LoginRequired, ApiKeyRefused))
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
-def test_forked_child_uses_connections_of_its_own(client: Client) -> None:
+def test_forked_child_opens_new_connections(client: Client) -> None:
     client.start("dan")
     child = os.fork()
     if child == 0:

@@ -43,16 +43,16 @@ assert not any(codes), codes
 FORK_IN_A_HANDSHAKE = """
 import os, socket, ssl, curfew
 
-handshakes, shake_hands = [], ssl.SSLSocket.do_handshake
+handshakes, real_handshake = [], ssl.SSLSocket.do_handshake
 
-def note_handshake(*arguments):
+def track_handshake(*arguments):
     handshakes.append(None)
     try:
-        shake_hands(*arguments)
+        real_handshake(*arguments)
     finally:
         handshakes.pop()
 
-ssl.SSLSocket.do_handshake = note_handshake
+ssl.SSLSocket.do_handshake = track_handshake
 node = socket.create_server(("127.0.0.1", 0))
 verifier = curfew.Verifier(nodes=f"https://127.0.0.1:{node.getsockname()[1]}", api_key="k")
 connection, _ = node.accept()
@@ -62,20 +62,20 @@ assert os.waitpid(child, 0)[1] == 0
 """
 
 
-def text_of(number: int, length: int) -> str:
+def base64url_uint(number: int, length: int) -> str:
     return base64.urlsafe_b64encode(number.to_bytes(length, "big")).rstrip(b"=").decode()
 
 
 POINT = ec.derive_private_key(7, ec.SECP256R1()).public_key().public_numbers()
 KEYS = {
-    "ES256": {"kty": "EC", "crv": "P-256", "x": text_of(POINT.x, 32), "y": text_of(POINT.y, 32)},
-    "RS256": {"kty": "RSA", "n": text_of(2**2048 - 1, 256), "e": "AQAB"},
-    "EdDSA": {"kty": "OKP", "crv": "Ed25519", "x": text_of(0, 32)},
+    "ES256": {"kty": "EC", "crv": "P-256", "x": base64url_uint(POINT.x, 32), "y": base64url_uint(POINT.y, 32)},
+    "RS256": {"kty": "RSA", "n": base64url_uint(2**2048 - 1, 256), "e": "AQAB"},
+    "EdDSA": {"kty": "OKP", "crv": "Ed25519", "x": base64url_uint(0, 32)},
 }
 
 
 @pytest.mark.parametrize("alg", KEYS)
-def test_child_reads_keys_whenever_it_was_forked(alg: str) -> None:
+def test_child_forked_during_an_import_can_parse_keys(alg: str) -> None:
     jwks = json.dumps({"keys": [{"kid": "a", "alg": alg, **KEYS[alg]}]})
     subprocess.run([sys.executable, "-c", FORK_AT_EACH_IMPORT, jwks], check=True, timeout=60)
 

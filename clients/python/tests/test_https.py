@@ -4,7 +4,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import pytest
-from cluster import Cluster, certificate
+from cluster import Cluster, create_certificate
 
 from curfew import AsyncClient, Client, SettingsOptions, Unavailable, Verifier
 
@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_private_ca_is_trusted_only_if_named(tmp_path: Path) -> None:
-    chain, key = certificate(tmp_path)
+def test_private_ca_is_trusted_only_if_configured(tmp_path: Path) -> None:
+    chain, key = create_certificate(tmp_path)
     ca = (tmp_path / "cert.pem").read_text()
     with Cluster(CURFEW__API__CERTIFICATE_FILE=chain, CURFEW__API__PRIVATE_KEY_FILE=key) as cluster:
         settings: SettingsOptions = {
@@ -31,5 +31,5 @@ def test_private_ca_is_trusted_only_if_named(tmp_path: Path) -> None:
                 return (await client.start("ada"))["session"]["user_id"]
 
         assert asyncio.run(start()) == "ada"
-        with Client(**settings) as stranger, pytest.raises(Unavailable, match="certificate"):
-            stranger.start("ada")
+        with Client(**settings) as default_client, pytest.raises(Unavailable, match="certificate"):
+            default_client.start("ada")

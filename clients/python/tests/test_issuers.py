@@ -35,7 +35,7 @@ def test_verifier_accepts_only_its_issuers_during_a_change() -> None:
         def verdict(jwt: str) -> object:
             try:
                 return verifier.verify(jwt).claims["iss"]
-            except Refused as refused:
-                return refused.code
+            except Refused as rejection:
+                return rejection.code
 
         wait_until("only the third JWT is rejected", lambda: list(map(verdict, jwts)) == [OLD, NEW, "token_invalid"])

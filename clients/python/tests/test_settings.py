@@ -12,14 +12,14 @@ if TYPE_CHECKING:
 BOM = "\ufeff"
 
 
-def test_without_settings_the_local_node_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_defaults_point_to_the_local_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CURFEW_API_KEY", "cfk_1")
     settings = Settings.load()
     assert settings.nodes == ("http://127.0.0.1:7400",)
     assert (settings.issuer, settings.audience, settings.leeway_seconds) == (None, "curfew", 5)
 
 
-def test_environment_and_options(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_options_override_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CURFEW_URL", "http://10.0.0.1:7400, http://10.0.0.2:7400/\nhttp://10.0.0.1:7400")
     monkeypatch.setenv("CURFEW_API_KEY", "cfk_1")
     monkeypatch.setenv("CURFEW_ISSUER", "https://id.example.com/")
@@ -32,18 +32,18 @@ def test_environment_and_options(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-@pytest.mark.parametrize("written", ["cfk_1", "cfk_1\r\n", f"{BOM}cfk_1\n", "'cfk_1'", f'{BOM}"cfk_1"\n'])
-def test_key_is_read_as_editors_and_shells_write_it(
-    written: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+@pytest.mark.parametrize("raw_key", ["cfk_1", "cfk_1\r\n", f"{BOM}cfk_1\n", "'cfk_1'", f'{BOM}"cfk_1"\n'])
+def test_key_is_stripped_of_bom_quotes_and_whitespace(
+    raw_key: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     for encoding in ("utf-8", "utf-16"):
-        (tmp_path / "key").write_bytes(written.encode(encoding))
+        (tmp_path / "key").write_bytes(raw_key.encode(encoding))
         monkeypatch.setenv("CURFEW_KEY_FILE", str(tmp_path / "key"))
         assert Settings.load().api_key == "cfk_1"
-    assert Settings.load(nodes=f'{BOM}"http://a:1"\n', api_key=written).nodes == ("http://a:1",)
+    assert Settings.load(nodes=f'{BOM}"http://a:1"\n', api_key=raw_key).nodes == ("http://a:1",)
 
 
-def test_missing_key_says_how_to_create_one(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_missing_key_error_explains_how_to_create_one(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with pytest.raises(ApiKeyRefused, match="curfew applications add"):
         Settings.load()
     monkeypatch.setenv("CURFEW_KEY_FILE", str(tmp_path / "absent"))
@@ -68,12 +68,12 @@ def test_missing_key_says_how_to_create_one(monkeypatch: pytest.MonkeyPatch, tmp
         ({"LOGIN_URL": "secret"}, "no setting LOGIN_URL"),
     ],
 )
-def test_wrong_setting_is_named_without_its_secret(options: dict[str, Any], message: str) -> None:
+def test_invalid_setting_is_reported_without_leaking_secrets(options: dict[str, Any], message: str) -> None:
     with pytest.raises(SettingsError, match=message) as error:
         Settings.load(**{"api_key": "cfk_1", **options})
     assert "secret" not in str(error.value)
     assert "sec ret" not in str(error.value)
 
 
-def test_settings_show_no_key() -> None:
+def test_repr_omits_api_key() -> None:
     assert "cfk_1" not in repr(Settings.load(api_key="cfk_1"))

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from curfew.types import Session, StoreReport
 
 
-def test_types_are_those_of_the_node(cluster: Cluster) -> None:
+def test_generated_types_match_openapi_schema(cluster: Cluster) -> None:
     current = generate_types.render(cluster.call("GET", "/openapi.json"))
     advice = "run scripts/generate_types.py with the URL of a node"
     assert generate_types.FILE.read_text(encoding="utf-8") == current, advice

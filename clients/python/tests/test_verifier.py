@@ -12,7 +12,7 @@ from signer import ISSUER, JWKS, NOW, NOW_SECONDS, SESSION, fresh_core, sign
 
 from curfew import Refused, vectors
 from curfew._verifier.clock import Clocks
-from curfew._verifier.core import SEEN_MAX, Core
+from curfew._verifier.core import JWT_CACHE_MAX, Core
 from curfew._verifier.feed import Feed
 from curfew._verifier.follower import Follower, ResyncError
 from curfew._verifier.messages import FeedError, Revocation
@@ -29,8 +29,8 @@ def code(core: Core, jwt: str, later_us: int = 0) -> str:
     now = NOW._replace(boot_us=NOW.boot_us + later_us, wall_ms=NOW.wall_ms + later_us // 1000)
     try:
         core.verify(jwt, now)
-    except Refused as refused:
-        return refused.code
+    except Refused as rejection:
+        return rejection.code
     return "accepted"
 
 
@@ -42,7 +42,7 @@ def test_all_vectors_pass(capsys: pytest.CaptureFixture[str]) -> None:
     assert "passed start\n" in printed
 
 
-def test_failed_vector_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_failed_vector_is_reported_by_name(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     settings = {"issuer": ISSUER, "audience": "curfew", "leeway_seconds": 5}
     wrong = {"boot_us": 1, "wall_ms": 1, "verify": {"jwt": "it", "verdict": "accepted"}}
     scenario = {"name": "wrong", "says": "", "settings": settings, "jwks": {}, "jwts": {"it": "x"}, "steps": [wrong]}
@@ -51,7 +51,7 @@ def test_failed_vector_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert capsys.readouterr().out == "FAILED wrong step 0\n"
 
 
-def test_jwt_seen_before_is_judged_anew() -> None:
+def test_cached_jwt_is_rechecked_on_every_use() -> None:
     core, jwt = fresh_core(until_us=NOW.boot_us + 400_000_000), sign()
     assert code(core, jwt) == "accepted"
     assert code(core, jwt, 304_999_999) == "accepted"
@@ -68,36 +68,36 @@ def test_jwt_seen_before_is_judged_anew() -> None:
 
     core = fresh_core()
     assert code(core, jwt) == "accepted"
-    core.set_keys(b'{"keys":[]}', core.keys_wanted)
+    core.set_keys(b'{"keys":[]}', core.key_fetches_requested)
     assert code(core, jwt) == "verifier_stale", "the key may come"
 
 
 @pytest.mark.parametrize("absent", [None, "", b""])
-def test_absent_jwt_is_refused(absent: Any) -> None:
+def test_missing_jwt_is_rejected(absent: Any) -> None:
     assert code(fresh_core(), absent) == "token_invalid"
 
 
-def test_refusal_has_a_status_and_no_jwt() -> None:
+def test_rejection_has_a_status_and_omits_the_jwt() -> None:
     jwt = sign(iss="https://other.example.com")
     for core, status in ((fresh_core(), 401), (fresh_core(until_us=0), 503)):
-        with pytest.raises(Refused) as refused:
+        with pytest.raises(Refused) as rejection:
             core.verify(jwt, NOW)
-        assert refused.value.status == status
-        assert (refused.value.retry_after is None) == (status == 401)
-        assert jwt not in str(refused.value)
+        assert rejection.value.status == status
+        assert (rejection.value.retry_after is None) == (status == 401)
+        assert jwt not in str(rejection.value)
 
 
-def test_memory_of_jwts_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert SEEN_MAX <= 10_000
-    monkeypatch.setattr("curfew._verifier.core.SEEN_MAX", 8)
+def test_jwt_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert JWT_CACHE_MAX <= 10_000
+    monkeypatch.setattr("curfew._verifier.core.JWT_CACHE_MAX", 8)
     core = fresh_core()
     jwts = [sign(jti=str(number)) for number in range(30)]
     for jwt in [*jwts, *reversed(jwts)]:
         assert code(core, jwt) == "accepted"
-        assert len(core._seen) + len(core._seen_before) <= 8
+        assert len(core._jwt_cache) + len(core._previous_jwt_cache) <= 8
 
 
-def test_claims_belong_to_the_caller() -> None:
+def test_modifying_claims_does_not_affect_the_cache() -> None:
     core, jwt = fresh_core(), sign(roles=["admin"], nested={"a": [1]})
     one = core.verify(jwt, NOW)
     one.claims["roles"].append("root")
@@ -108,7 +108,7 @@ def test_claims_belong_to_the_caller() -> None:
     assert pickle.loads(pickle.dumps(two)).claims == two.claims
 
 
-def test_sweep_during_a_look_up_is_noticed() -> None:
+def test_sweep_during_lookup_reports_stale() -> None:
     """A thread was suspended after it had read the clocks, and revocations were deleted meanwhile."""
     core, jwt = fresh_core(), sign()
     core.revocations.add(Revocation("session", SESSION, 0, None, 1000), NOW.boot_us)
@@ -116,9 +116,9 @@ def test_sweep_during_a_look_up_is_noticed() -> None:
     assert code(core, jwt) == "verifier_stale"
 
 
-def test_full_memory_renews_nothing_until_there_is_room() -> None:
+def test_list_stays_incomplete_while_revocation_store_is_full() -> None:
     core = fresh_core()
-    core.revocations = Revocations(most=2)
+    core.revocations = Revocations(capacity=2)
     for name in ("a", "b"):
         core.revocations.add(Revocation("user", name, 5, None, 1000), NOW.boot_us)
     with pytest.raises(FullError):
@@ -142,33 +142,33 @@ def test_full_memory_renews_nothing_until_there_is_room() -> None:
     later = NOW._replace(boot_us=NOW.boot_us + 200_000_000)
     for now, is_full in ((NOW, True), (later, False)):
         tracker.begin_list(now)
-        tracker.ask("n", now)
+        tracker.register_nonce("n", now)
         if is_full:
             with pytest.raises(FeedError):
                 tracker.read_list(json.dumps(page).encode(), now)
         else:
             assert tracker.read_list(json.dumps(page).encode(), now)
-        assert (tracker.is_full, tracker.is_listed) == (is_full, not is_full)
+        assert (tracker.is_full, tracker.has_complete_list) == (is_full, not is_full)
 
 
-def test_learned_issuer_changes_with_the_cluster() -> None:
+def test_discovered_issuer_changes_with_the_cluster() -> None:
     core = fresh_core()
-    core.issuers, core.learns_issuer = ("https://old.example.com",), True
+    core.issuers, core.discovers_issuer = ("https://old.example.com",), True
     assert code(core, sign()) == "verifier_stale"
     assert core.keys_due
     core.set_issuer(ISSUER)
     assert code(core, sign()) == "accepted"
     assert code(core, sign(iss="https://old.example.com")) == "accepted"
     assert code(core, sign(iss="https://older.example.com")) == "verifier_stale"
-    core.set_keys(JWKS.encode(), core.keys_wanted)
+    core.set_keys(JWKS.encode(), core.key_fetches_requested)
     assert code(core, sign(iss="https://older.example.com")) == "token_invalid"
 
 
 @pytest.mark.parametrize("jwt", ["", ".", "..", "a.b.c", "é.é.é", "\ud800", "a" * 10_000, "x.y", "\0", "eyJ9.e30.AA"])
-def test_any_text_gets_a_verdict(jwt: str) -> None:
-    with pytest.raises(Refused) as refused:
+def test_malformed_jwt_is_rejected_as_invalid(jwt: str) -> None:
+    with pytest.raises(Refused) as rejection:
         fresh_core().verify(jwt, NOW)
-    assert refused.value.code == "token_invalid"
+    assert rejection.value.code == "token_invalid"
 
 
 def test_list_after_a_gap_comes_from_the_same_node(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,7 +178,7 @@ def test_list_after_a_gap_comes_from_the_same_node(monkeypatch: pytest.MonkeyPat
 
     def follow(_: Follower, node: str) -> None:
         followed.append(node)
-        feed.must_end = len(followed) == 3
+        feed.should_stop = len(followed) == 3
         raise ResyncError if len(followed) == 1 else FeedError("it is unreadable")
 
     monkeypatch.setattr(Follower, "_follow", follow)

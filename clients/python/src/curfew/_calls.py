@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 
     from .settings import Settings
 
-TRY_SECONDS_MAX = 3.0
+ATTEMPT_SECONDS_MAX = 3.0
 """The most seconds that one try at one node may take."""
 PAGE_LIMIT = "1000"
 PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
-RETRIED = frozenset({408, 502, 503, 504})
+RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
 """Another node, or a later try, may do better."""
-KEY_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
+API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
 
 
 @dataclass(frozen=True)
@@ -88,33 +88,33 @@ def refresh(refresh_token: str) -> Call:
 
 def get(session_id: str) -> Call:
     """Shows a session."""
-    return Call("GET", f"/v1/sessions/{_name(session_id)}")
+    return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
 def list_page(user_id: str, status: str, cursor: str | None) -> Call:
     """A page of the sessions of a user."""
     query = {"status": status, "limit": PAGE_LIMIT, **({} if cursor is None else {"cursor": cursor})}
-    return Call("GET", f"/v1/users/{_name(user_id)}/sessions?{urlencode(query)}")
+    return Call("GET", f"/v1/users/{_path_segment(user_id)}/sessions?{urlencode(query)}")
 
 
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
     """Changes a session."""
-    waits = changes.get("confirm") == "everywhere"
-    return Call("PATCH", f"/v1/sessions/{_name(session_id)}", changes, is_write=True, may_wait=waits)
+    may_wait = changes.get("confirm") == "everywhere"
+    return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
 
 
 def revoke(sessions: Mapping[str, Any]) -> Call:
     """Ends sessions."""
-    waits = sessions.get("confirm") == "everywhere"
-    return Call("POST", "/v1/sessions/revoke", sessions, is_write=True, may_wait=waits)
+    may_wait = sessions.get("confirm") == "everywhere"
+    return Call("POST", "/v1/sessions/revoke", sessions, is_write=True, may_wait=may_wait)
 
 
-def _name(text: str) -> str:
+def _path_segment(text: str) -> str:
     """A name as one part of a path, also if it is ``..``."""
     return quote(text, safe="").replace(".", "%2E")
 
 
-def any_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: str | None) -> Call:
+def custom_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: str | None) -> Call:
     """A call to a route that has no dedicated method."""
     if not path.startswith("/"):
         raise ValueError("path must begin with /")
@@ -130,11 +130,11 @@ class Nodes:
         self.order = urls
         """All nodes: the best one first."""
 
-    def failed(self, url: str) -> None:
+    def record_failure(self, url: str) -> None:
         """The node gave no usable response."""
-        self.order = (*(it for it in self.order if it != url), url)
+        self.order = (*(node for node in self.order if node != url), url)
 
-    def answered(self, response: Response | NodeError | None) -> None:
+    def record_position(self, response: Response | NodeError | None) -> None:
         """Notes the position of a response."""
         position = response.headers.get("Curfew-Position") if isinstance(response, Response) else None
         if position and _is_later(position, self.position):
@@ -153,48 +153,48 @@ def attempts(
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call on each node in turn until the timeout expires, and returns the response body."""
     headers, body = _headers(call, settings), None if call.body is None else _json(call.body)
-    if _process.stand_in is not None:
-        return _process.stand_in.answer(call, body, settings.audience)
+    if _process.fake_cluster is not None:
+        return _process.fake_cluster.answer(call, body, settings.audience)
     if settings.api_key == STAND_IN_KEY:
         raise key_is_missing()
     deadline, rounds = time.monotonic() + settings.timeout, 0
     first_reason = ""
     while True:
-        troubles: list[CurfewError] = []
+        errors: list[CurfewError] = []
         order = nodes.order
-        for number, node in enumerate(order):
-            left = deadline - time.monotonic()
-            if left <= 0:
+        for index, node in enumerate(order):
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
                 break
-            untried = len(order) - number
-            timeout = left / min(untried, 2) if call.may_wait else min(left / untried, TRY_SECONDS_MAX)
+            untried = len(order) - index
+            timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
             response = yield Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
-                before = "" if str(response) == first_reason else f"; on the first attempt: {first_reason}"
-                nodes.failed(node)
-                troubles.append(_no_answer(f"{response}{before}"))
+                suffix = "" if str(response) == first_reason else f"; on the first attempt: {first_reason}"
+                nodes.record_failure(node)
+                errors.append(_no_response_error(f"{response}{suffix}"))
                 continue
-            result = _result(response)
+            result = _parse_response(response)
             if not isinstance(result, CurfewError):
-                nodes.answered(response)
+                nodes.record_position(response)
                 return result
             if result.code == "position_ahead":
                 nodes.position = None  # the cluster was restored from a copy
-            elif result.status is not None and result.status not in RETRIED:
-                nodes.answered(response)
+            elif result.status is not None and result.status not in RETRYABLE_STATUSES:
+                nodes.record_position(response)
                 raise result
             else:
-                nodes.failed(node)
-            troubles.append(result)
+                nodes.record_failure(node)
+            errors.append(result)
         pause = random.uniform(0.5, 1) * min(PAUSE_MIN_SECONDS * 2**rounds, PAUSE_MAX_SECONDS)
-        waits = [it.retry_after for it in troubles if it.retry_after is not None]
-        if waits and len(waits) == len(troubles):
-            pause = max(pause, min(waits))
-        if not troubles or time.monotonic() + pause >= deadline:
-            raise troubles[-1] if troubles else _no_answer(f"the timeout of {settings.timeout:g} s expired")
+        retry_delays = [error.retry_after for error in errors if error.retry_after is not None]
+        if retry_delays and len(retry_delays) == len(errors):
+            pause = max(pause, min(retry_delays))
+        if not errors or time.monotonic() + pause >= deadline:
+            raise errors[-1] if errors else _no_response_error(f"the timeout of {settings.timeout:g} s expired")
         yield Pause(pause)
         rounds += 1
 
@@ -214,7 +214,7 @@ def _json(body: Mapping[str, Any]) -> bytes:
     return json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
 
 
-def _result(response: Response) -> Any:
+def _parse_response(response: Response) -> Any:
     """The body of a good response, or the error that a bad one stands for."""
     try:
         body = json.loads(response.body) if response.body else None
@@ -222,35 +222,35 @@ def _result(response: Response) -> Any:
         body = None
     if 200 <= response.status < 300 and (body is not None or response.status == 204):
         return body
-    return error_of(response, body if isinstance(body, dict) else {})
+    return error_from_response(response, body if isinstance(body, dict) else {})
 
 
-def _no_answer(why: str) -> Unavailable:
-    return Unavailable(f"no node responded: {why}", code="no_answer")
+def _no_response_error(reason: str) -> Unavailable:
+    return Unavailable(f"no node responded: {reason}", code="no_answer")
 
 
-def error_of(response: Response, problem: dict[str, Any]) -> CurfewError:
+def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewError:
     """The error that a response stands for."""
     status, code = response.status, str(problem.get("code", "unexpected_response"))
-    kind: type[CurfewError]
-    if status in RETRIED or status == 429 or status < 300:
-        kind = Unavailable
-    elif code in KEY_CODES:
-        kind = ApiKeyRefused
+    error_class: type[CurfewError]
+    if status in RETRYABLE_STATUSES or status == 429 or status < 300:
+        error_class = Unavailable
+    elif code in API_KEY_ERROR_CODES:
+        error_class = ApiKeyRefused
     elif code == "reauthentication_required":
-        kind = StepUpRequired
+        error_class = StepUpRequired
     elif status == 401 and code != "unexpected_response":
-        kind = LoginRequired
+        error_class = LoginRequired
     else:
-        kind = RequestRefused
-    return kind(
+        error_class = RequestRefused
+    return error_class(
         str(problem.get("detail") or f"a node returned status {status} with a body that is not a Curfew response"),
         code=code,
         status=status,
         request_id=problem.get("request_id") or response.headers.get("X-Request-Id"),
-        retry_after=_seconds(response.headers.get("Retry-After")),
+        retry_after=_parse_retry_after(response.headers.get("Retry-After")),
     )
 
 
-def _seconds(text: str | None) -> float | None:
+def _parse_retry_after(text: str | None) -> float | None:
     return float(text) if text and re.fullmatch("[0-9]{1,6}", text) else None

@@ -59,24 +59,24 @@ class Response(NamedTuple):
     body: bytes
 
 
-class _Body:
+class _BodyBuffer:
     """Collects a body, within its limits."""
 
     def __init__(self, timeout: float) -> None:
         self._deadline = time.monotonic() + timeout
-        self._parts: list[bytes] = []
+        self._chunks: list[bytes] = []
         self._size = 0
 
-    def add(self, part: bytes) -> None:
-        self._parts.append(part)
-        self._size += len(part)
+    def add(self, chunk: bytes) -> None:
+        self._chunks.append(chunk)
+        self._size += len(chunk)
         if self._size > BODY_MAX:
             raise NodeError("the response is too long")
         if time.monotonic() > self._deadline:
             raise NodeError("the response took too long")
 
     def join(self) -> bytes:
-        return b"".join(self._parts)
+        return b"".join(self._chunks)
 
 
 class Sender:
@@ -86,17 +86,17 @@ class Sender:
     """
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
-        _import_what_requests_need()
+        _preload_transport_modules()
         self._transport = PerProcess(functools.partial(_make_transport, context))
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
-        body = _Body(request.timeout)
+        body = _BodyBuffer(request.timeout)
         try:
             response = self._handle(request.build())
             try:
-                for part in response.iter_raw():
-                    body.add(part)
+                for chunk in response.iter_raw():
+                    body.add(chunk)
             finally:
                 response.close()
         except httpx.TransportError as error:
@@ -105,12 +105,12 @@ class Sender:
 
     def open(self, request: Request) -> httpx.Response:
         """Returns a response whose body is still to be read. ``timeout`` limits the wait for its head."""
-        built = request.build()
+        httpx_request = request.build()
         try:
-            response = self._handle(built)
+            response = self._handle(httpx_request)
         except httpx.TransportError as error:
             raise NodeError(_reason(error)) from None
-        response.request = built
+        response.request = httpx_request
         return response
 
     def close(self) -> None:
@@ -119,7 +119,7 @@ class Sender:
             transport.close()
 
     def _handle(self, request: httpx.Request) -> httpx.Response:
-        request.extensions["trace"] = _keep_forks_from_handshake
+        request.extensions["trace"] = _block_forks_during_handshake
         try:
             return self._transport.get().handle_request(request)
         finally:
@@ -134,13 +134,13 @@ def _make_transport(context: Callable[[], ssl.SSLContext]) -> httpx.HTTPTranspor
         leave_openssl()
 
 
-def _keep_forks_from_handshake(event: str, _details: object) -> None:
+def _block_forks_during_handshake(event: str, _details: object) -> None:
     if event == "connection.start_tls.started":
         enter_openssl()
 
 
 @functools.cache
-def _import_what_requests_need() -> None:
+def _preload_transport_modules() -> None:
     httpx.HTTPTransport(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)).close()
 
 
@@ -167,12 +167,12 @@ class AsyncSender:
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         transport = await self._transport()
-        body = _Body(request.timeout)
+        body = _BodyBuffer(request.timeout)
         try:
             response = await transport.handle_async_request(request.build())
             try:
-                async for part in response.aiter_raw():
-                    body.add(part)
+                async for chunk in response.aiter_raw():
+                    body.add(chunk)
             finally:
                 await response.aclose()
         except httpx.TransportError as error:
@@ -187,8 +187,8 @@ class AsyncSender:
     async def _transport(self) -> httpx.AsyncHTTPTransport:
         loop, loops = asyncio.get_running_loop(), self._loops.get()
         if loop not in loops:
-            for ended in [it for it in list(loops) if it.is_closed()]:
-                loops.pop(ended, None)
+            for closed_loop in [other_loop for other_loop in list(loops) if other_loop.is_closed()]:
+                loops.pop(closed_loop, None)
             transport = httpx.AsyncHTTPTransport(self._context.get(), limits=_LIMITS)
             loops[loop] = _LoopConnections(transport, _close_with_loop(transport))
             await anext(loops[loop].closer)
@@ -198,10 +198,10 @@ class AsyncSender:
 _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=KEEP_ALIVE_SECONDS)
 
 
-def read(response: httpx.Response, silence: float) -> Iterator[bytes]:
+def read(response: httpx.Response, idle_timeout: float) -> Iterator[bytes]:
     """The parts of a body as they arrive. Raises :class:`NodeError` when the connection ends or is silent."""
     # httpx looks at the time limit again when the body begins.
-    response.request.extensions["timeout"]["read"] = silence
+    response.request.extensions["timeout"]["read"] = idle_timeout
     try:
         yield from response.iter_raw()
     except httpx.TransportError as error:

@@ -45,7 +45,7 @@ class CurfewMiddleware:
     def __init__(self, app: App, **options: Unpack[WebOptions]) -> None:
         self._app = app
         self._options = options
-        self._has_changed_litestar = False
+        self._has_patched_litestar = False
         self._has_checked_routes = False
 
     @functools.cached_property
@@ -55,17 +55,17 @@ class CurfewMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles an HTTP request, a WebSocket, or the application's lifespan events."""
         if scope["type"] == "lifespan":
-            await self._live(scope, receive, send)
+            await self._serve_lifespan(scope, receive, send)
         elif scope["type"] in ("http", "websocket"):
             await self._serve(scope, receive, send)
         else:
             await self._app(scope, receive, send)
 
-    async def _live(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
             web = self._web
             refuse_unreachable_guards(self._app, scope.get("app"))
-            await self._change_litestar()
+            await self._patch_litestar()
         except CurfewError as error:  # A setting is wrong. The server then says so, and ends.
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
@@ -74,15 +74,15 @@ class CurfewMiddleware:
         await self._app(scope, receive, send)
         await web.close_connections()
 
-    async def _change_litestar(self) -> None:
-        if "litestar" in sys.modules and not self._has_changed_litestar:
+    async def _patch_litestar(self) -> None:
+        if "litestar" in sys.modules and not self._has_patched_litestar:
             litestar_cache.keep_pages_of_users_out()
             if self._web.check_caches:
                 await litestar_cache.prove()
-            self._has_changed_litestar = True
+            self._has_patched_litestar = True
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await self._change_litestar()
+        await self._patch_litestar()
         if not self._has_checked_routes:  # A server may have no lifespan, and a lifespan may add routes.
             refuse_unreachable_guards(self._app, scope.get("app"))
             self._has_checked_routes = True
@@ -90,7 +90,7 @@ class CurfewMiddleware:
         try:
             state = await self._web.enter(request, self._web.async_nodes)
         except CurfewError as error:
-            await self._refuse(error, request, scope, receive, send)
+            await self._reject(error, request, scope, receive, send)
             return
         session = AsyncSession(self._web, state, self._web.async_nodes)
         scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
@@ -108,20 +108,20 @@ class CurfewMiddleware:
             if state.has_begun:
                 await close_socket(socket.send, _close_code(error))
             else:
-                await self._refuse(error, request, scope, receive, send)
+                await self._reject(error, request, scope, receive, send)
         finally:
             socket.close()
 
-    async def _refuse(
+    async def _reject(
         self, error: CurfewError, request: WebRequest, scope: Scope, receive: Receive, send: Send
     ) -> None:
-        answer = answer_to(error, request, self._web.login_url)
-        if answer is None:
+        response = answer_to(error, request, self._web.login_url)
+        if response is None:
             raise error
         if scope["type"] == "http":
-            await send_with_cors(answer, self._app, scope, receive, send)
+            await send_with_cors(response, self._app, scope, receive, send)
         elif "websocket.http.response" in (scope.get("extensions") or {}):
-            await send_answer(answer, send, kind="websocket.http")
+            await send_answer(response, send, kind="websocket.http")
         else:
             await close_socket(send, _close_code(error))
 
@@ -162,24 +162,24 @@ def _is_view(app: App) -> bool:
     if not inspect.isfunction(app):
         return False
     parameters = inspect.signature(app).parameters
-    names = [it.strip("_") for it in parameters]
+    names = [name.strip("_") for name in parameters]
     may_be_asgi = len(names) >= 3 and (names[0] == "scope" or names[2] == "send" or has_its_name(app))
-    return not may_be_asgi and all(it.kind is not it.VAR_POSITIONAL for it in parameters.values())
+    return not may_be_asgi and all(parameter.kind is not parameter.VAR_POSITIONAL for parameter in parameters.values())
 
 
-async def _read(receive: Receive, most: int) -> bytes:
+async def _read_body(receive: Receive, max_bytes: int) -> bytes:
     body = b""
-    while len(body) <= most:
+    while len(body) <= max_bytes:
         message = await receive()
         body += message.get("body", b"")
         if not message.get("more_body"):
             break
-    return body[:most]
+    return body[:max_bytes]
 
 
 async def devices(scope: Scope, receive: Receive, send: Send) -> None:
     """The "Your devices" page, as an ASGI application."""
-    await send_answer(await show_devices(session_of(scope), await _read(receive, BODY_MAX)), send)
+    await send_answer(await show_devices(session_of(scope), await _read_body(receive, BODY_MAX)), send)
 
 
 def session_of(scope: Any) -> AsyncSession:
@@ -193,7 +193,7 @@ def session_of(scope: Any) -> AsyncSession:
 def _request(scope: Scope) -> WebRequest:
     def header(name: str) -> str | None:
         key = name.encode()
-        values = [value.decode("latin-1") for it, value in scope["headers"] if it == key]
+        values = [value.decode("latin-1") for header_name, value in scope["headers"] if header_name == key]
         return ("; " if name == "cookie" else ", ").join(values) if values else None
 
     query = scope.get("query_string", b"").decode("latin-1")

@@ -58,26 +58,26 @@ class Client:
         Store the ``session_token`` in the user's cookie, because only this response contains it. With
         ``rotation=True``, the response contains a ``refresh_token`` instead.
         """
-        answer: SessionAnswer = self._call(calls.start(user_id, options))
-        return answer
+        response: SessionAnswer = self._call(calls.start(user_id, options))
+        return response
 
     def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """Checks ``session_token`` or ``session_jwt``; returns the session and a fresh JWT."""
-        answer: SessionAnswer = self._call(calls.authenticate(credential))
-        return answer
+        response: SessionAnswer = self._call(calls.authenticate(credential))
+        return response
 
     def refresh(self, refresh_token: str) -> SessionAnswer:
         """Exchanges a refresh token for a JWT. Safe to retry.
 
         If the response contains a ``refresh_token``, it replaces the one that you sent.
         """
-        answer: SessionAnswer = self._call(calls.refresh(refresh_token))
-        return answer
+        response: SessionAnswer = self._call(calls.refresh(refresh_token))
+        return response
 
     def get(self, session_id: str) -> SessionAnswer:
         """Returns a session, even if it has ended."""
-        answer: SessionAnswer = self._call(calls.get(session_id))
-        return answer
+        response: SessionAnswer = self._call(calls.get(session_id))
+        return response
 
     def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> Iterator[Session]:
         """Yields the sessions of a user, oldest first."""
@@ -95,22 +95,22 @@ class Client:
         With ``apply="now"``, verifiers reject JWTs issued before the change, with the code ``session_changed``. After
         ``add_factor``, the response contains a new ``session_token``, which you must store in the cookie.
         """
-        answer: SessionAnswer = self._call(calls.change(session_id, changes))
-        return answer
+        response: SessionAnswer = self._call(calls.change(session_id, changes))
+        return response
 
     def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """Revokes the sessions identified by ``session_id``, ``session_token``, or ``user_id``.
 
         With ``confirm="everywhere"``, returns only when no node or verifier accepts them.
         """
-        answer: SessionsEnded = self._call(calls.revoke(sessions))
-        return answer
+        response: SessionsEnded = self._call(calls.revoke(sessions))
+        return response
 
     def request(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, bearer: str | None = None
     ) -> Any:
         """Calls a route that has no dedicated method. If given, ``bearer`` (a session token) replaces the API key."""
-        return self._call(calls.any_call(method, path, body, bearer))
+        return self._call(calls.custom_call(method, path, body, bearer))
 
     def _call(self, call: calls.Call) -> Any:
         steps = calls.attempts(call, self._settings, self._nodes)
@@ -157,23 +157,23 @@ class AsyncClient:
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
-        answer: SessionAnswer = await self._call(calls.start(user_id, options))
-        return answer
+        response: SessionAnswer = await self._call(calls.start(user_id, options))
+        return response
 
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """See :meth:`Client.authenticate`."""
-        answer: SessionAnswer = await self._call(calls.authenticate(credential))
-        return answer
+        response: SessionAnswer = await self._call(calls.authenticate(credential))
+        return response
 
     async def refresh(self, refresh_token: str) -> SessionAnswer:
         """See :meth:`Client.refresh`."""
-        answer: SessionAnswer = await self._call(calls.refresh(refresh_token))
-        return answer
+        response: SessionAnswer = await self._call(calls.refresh(refresh_token))
+        return response
 
     async def get(self, session_id: str) -> SessionAnswer:
         """See :meth:`Client.get`."""
-        answer: SessionAnswer = await self._call(calls.get(session_id))
-        return answer
+        response: SessionAnswer = await self._call(calls.get(session_id))
+        return response
 
     async def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> AsyncIterator[Session]:
         """See :meth:`Client.list`."""
@@ -188,19 +188,19 @@ class AsyncClient:
 
     async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         """See :meth:`Client.change`."""
-        answer: SessionAnswer = await self._call(calls.change(session_id, changes))
-        return answer
+        response: SessionAnswer = await self._call(calls.change(session_id, changes))
+        return response
 
     async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """See :meth:`Client.revoke`."""
-        answer: SessionsEnded = await self._call(calls.revoke(sessions))
-        return answer
+        response: SessionsEnded = await self._call(calls.revoke(sessions))
+        return response
 
     async def request(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, bearer: str | None = None
     ) -> Any:
         """See :meth:`Client.request`."""
-        return await self._call(calls.any_call(method, path, body, bearer))
+        return await self._call(calls.custom_call(method, path, body, bearer))
 
     async def _call(self, call: calls.Call) -> Any:
         steps = calls.attempts(call, self._settings, self._nodes)

@@ -105,71 +105,75 @@ class CurfewMiddleware:
         if self._is_async:
             return self._serve(request)
         try:
-            known = self._enter(request, run(self._web.enter(_request(request), self._web.nodes)))
+            curfew_request = self._attach_session(request, run(self._web.enter(_request(request), self._web.nodes)))
         except CurfewError as error:
-            known = self._enter_refused(request, error)
-        return self._leave(known, self._get_response(request))
+            curfew_request = self._attach_rejected_session(request, error)
+        return self._finish_response(curfew_request, self._get_response(request))
 
     async def _serve(self, request: HttpRequest) -> HttpResponseBase:
         try:
-            known = self._enter(request, await self._web.enter(_request(request), self._web.async_nodes))
+            curfew_request = self._attach_session(
+                request, await self._web.enter(_request(request), self._web.async_nodes)
+            )
         except CurfewError as error:
-            known = self._enter_refused(request, error)
-        return self._leave(known, await self._get_response(request))
+            curfew_request = self._attach_rejected_session(request, error)
+        return self._finish_response(curfew_request, await self._get_response(request))
 
-    def _enter(self, request: HttpRequest, state: LoginState) -> Request:
-        known = cast("Request", request)
-        known.curfew = DjangoSession(self._web, state)
-        return known
+    def _attach_session(self, request: HttpRequest, state: LoginState) -> Request:
+        curfew_request = cast("Request", request)
+        curfew_request.curfew = DjangoSession(self._web, state)
+        return curfew_request
 
-    def _enter_refused(self, request: HttpRequest, error: CurfewError) -> Request:
+    def _attach_rejected_session(self, request: HttpRequest, error: CurfewError) -> Request:
         """The request passes the other middleware without a user, so that the refusal gets their CORS headers."""
         state = LoginState(_request(request), error=error)
         if answer_to(error, state.request) is None:
             raise error
-        known = self._enter(request, state)
-        known.curfew.refusal = error
-        return known
+        curfew_request = self._attach_session(request, state)
+        curfew_request.curfew.refusal = error
+        return curfew_request
 
     def process_view(self, request: Request, view: object = None, *_: object) -> HttpResponseBase | None:
         """Keeps a request that was refused from its view."""
         for shared in tuple(_SHARED_WITH_NINJA):  # `view = login_required(view)` shows only after the import.
-            _refuse_guard_above_route(shared)
+            _reject_guard_above_route(shared)
         if rest_framework := sys.modules.get("curfew.rest_framework"):
             rest_framework.refuse_unread_permission(view)
-        refusal = request.curfew.refusal
-        return None if refusal is None else self.process_exception(request, refusal)
+        rejection = request.curfew.refusal
+        return None if rejection is None else self.process_exception(request, rejection)
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponseBase | None:
         """Makes the response to an error that a view has let through."""
         if not isinstance(exception, CurfewError):
             return None
-        answer = answer_to(exception, _request(request), self._web.login_url)
-        return None if answer is None else _response(answer)
+        response = answer_to(exception, _request(request), self._web.login_url)
+        return None if response is None else _response(response)
 
-    def _leave(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
+    def _finish_response(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
         session, state = request.curfew, request.curfew.state
         error = session.refusal or (state.error if response.status_code == 500 else None)
         if (
-            refusal := error and self.process_exception(request, error)
-        ) and refusal.status_code != response.status_code:
+            rejection := error and self.process_exception(request, error)
+        ) and rejection.status_code != response.status_code:
             for name, value in response.items():
                 if name.lower().startswith(("access-control-", "vary")):
-                    refusal[name] = value
-            response = refusal
+                    rejection[name] = value
+            response = rejection
         changes, cookies = state.finish(response.headers.get)
-        for name, changed in changes.items():
+        for name, new_value in changes.items():
             del response[name]
-            if changed is not None:
-                response[name] = changed
+            if new_value is not None:
+                response[name] = new_value
         for cookie in cookies:
             response.cookies.load(cookie)  # The test client of Django reads only these.
         # A file that is the same for all users keeps the fast path of the server.
-        is_long = isinstance(response, StreamingHttpResponse) and (state.was_read or "Content-Length" not in response)
-        if is_long and state.identity is not None:
+        needs_watch = isinstance(response, StreamingHttpResponse) and (
+            state.was_read or "Content-Length" not in response
+        )
+        if needs_watch and state.identity is not None:
             stream = cast("Any", response)
-            end = session.for_asyncio.until_ended if stream.is_async else session.until_ended
-            stream.streaming_content = end(stream.streaming_content)
+            until_ended = session.for_asyncio.until_ended if stream.is_async else session.until_ended
+            stream.streaming_content = until_ended(stream.streaming_content)
         return response
 
 
@@ -185,12 +189,16 @@ def login_required(
 
 
 def _protect(guard: Guard, view: Any) -> Any:
-    if "ninja" in sys.modules and any(hasattr(view, mark) for mark in _marks_of_ninja()) and not _is_called_by_ninja():
-        _refuse_guard_above_route(view)
+    if (
+        "ninja" in sys.modules
+        and any(hasattr(view, marker) for marker in _ninja_route_markers())
+        and not _is_called_by_ninja()
+    ):
+        _reject_guard_above_route(view)
         _SHARED_WITH_NINJA.add(view)
     if isinstance(view, type):
         as_view = cast("Any", view).as_view.__func__
-        cast("Any", view).as_view = classmethod(lambda *given, **options: _protect(guard, as_view(*given, **options)))
+        cast("Any", view).as_view = classmethod(lambda *args, **options: _protect(guard, as_view(*args, **options)))
         return view
 
     def guarded(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
@@ -204,19 +212,19 @@ def _protect(guard: Guard, view: Any) -> Any:
     return functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded)
 
 
-def _refuse_guard_above_route(view: Any) -> None:
+def _reject_guard_above_route(view: Any) -> None:
     if not has_its_name(view):
         raise wrong_setting(describe_guard_above_route(view))
 
 
 def _is_called_by_ninja() -> bool:
     """For ``add_decorator``, Ninja guards the view of a route, and keeps the result. It also imports routers."""
-    since_import = itertools.takewhile(lambda it: it.f_code.co_name != "<module>", callers())
-    return any(str(it.f_globals.get("__name__")).startswith("ninja.") for it in since_import)
+    since_import = itertools.takewhile(lambda frame: frame.f_code.co_name != "<module>", callers())
+    return any(str(frame.f_globals.get("__name__")).startswith("ninja.") for frame in since_import)
 
 
 @functools.cache
-def _marks_of_ninja() -> frozenset[str]:
+def _ninja_route_markers() -> frozenset[str]:
     """The attributes that a route of Django Ninja gives to its view. The route calls that view, and no later guard."""
 
     def view(request: HttpRequest) -> None:
@@ -262,5 +270,5 @@ def _request(request: HttpRequest) -> WebRequest:
     )
 
 
-def _response(answer: Answer) -> HttpResponse:
-    return HttpResponse(answer.body, status=answer.status, headers=answer.headers)
+def _response(response: Answer) -> HttpResponse:
+    return HttpResponse(response.body, status=response.status, headers=response.headers)

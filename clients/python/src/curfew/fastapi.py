@@ -40,8 +40,8 @@ def session(connection: HTTPConnection) -> AsyncSession:
 
 def sync_session(connection: HTTPConnection) -> BlockingSession:
     """The dependency behind :data:`SyncSession`."""
-    found = session(connection)
-    return BlockingSession(found.web, found.state)
+    async_session = session(connection)
+    return BlockingSession(async_session.web, async_session.state)
 
 
 def login_required(connection: HTTPConnection) -> str:
@@ -61,8 +61,8 @@ def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, *
 
 async def devices(request: Request) -> Response:
     """The "Your devices" page: ``app.add_route("/devices", devices, ["GET", "POST"])``."""
-    answer = await show_devices(session(request), await request.body())
-    return Response(answer.body, answer.status, answer.headers)
+    response = await show_devices(session(request), await request.body())
+    return Response(response.body, response.status, response.headers)
 
 
 Session = Annotated[AsyncSession, Depends(session)]

@@ -53,62 +53,62 @@ class Curfew:
 
     def __init__(self, app: Flask | None = None, **options: Unpack[WebOptions]) -> None:
         # A wrong setting fails now; the API key may come later.
-        self._must_prove_cache = WebSettings(options.copy()).check_caches
+        self._needs_cache_check = WebSettings(options.copy()).check_caches
         self._checked_apps: weakref.WeakSet[Flask] = weakref.WeakSet()
         self._options = options
-        self._started: Web | None = None
+        self._web_instance: Web | None = None
         if app is not None:
             self.init_app(app)
 
     def init_app(self, app: Flask) -> None:
         """Adds the sessions to an application. They start with its first request."""
-        self._prove_cache()
+        self._check_cache()
         app.extensions["curfew"] = self
         _APPS.add(app)
-        with_session: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
-        app.app_ctx_globals_class = with_session
+        globals_class: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
+        app.app_ctx_globals_class = globals_class
         # A test may keep one application context for several requests. A stream reads `g` after the teardown.
         app.url_value_preprocessors.setdefault(None, []).insert(0, lambda *_: g.pop("curfew", None))
-        app.before_request(self._enter)
-        app.teardown_request(_end_refused_socket)
-        app.after_request(self._leave)
-        app.register_error_handler(CurfewError, self._refuse)
+        app.before_request(self._before_request)
+        app.teardown_request(_disconnect_rejected_socket)
+        app.after_request(self._after_request)
+        app.register_error_handler(CurfewError, self._handle_error)
 
     def close(self) -> None:
         """Closes the connections to the nodes, for example after a test. A later request opens new ones."""
-        if self._started is not None:
-            self._started.nodes.close()
+        if self._web_instance is not None:
+            self._web_instance.nodes.close()
 
     def _web(self) -> Web:
-        if self._started is None:
+        if self._web_instance is None:
             web = Web(**self._options)
             web.cookie = dataclasses.replace(web.cookie, local_name=LOCAL_COOKIE)
-            self._started = web
-        return self._started
+            self._web_instance = web
+        return self._web_instance
 
-    def _prove_cache(self) -> None:
-        if self._must_prove_cache and "flask_caching" in sys.modules:
+    def _check_cache(self) -> None:
+        if self._needs_cache_check and "flask_caching" in sys.modules:
             flask_cache.prove()
-            self._must_prove_cache = False
+            self._needs_cache_check = False
 
     def _check_app(self) -> None:
         """Only the first request shows that an application is complete. After a failure, each request fails."""
         app = cast("Any", current_app)._get_current_object()
-        self._prove_cache()
+        self._check_cache()
         flask_cache.keep_pages_of_users_out(app)
         if app not in self._checked_apps:
-            _refuse_guard_above_route(app)
+            _reject_guard_above_route(app)
             self._checked_apps.add(app)
 
-    def _enter(self) -> None:
+    def _before_request(self) -> None:
         web = self._web()
         self._check_app()
         g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
 
-    def _session(self, values: Any) -> Session:
+    def _session(self, app_globals: Any) -> Session:
         """``g.curfew``. An event of Flask-SocketIO has the request of its handshake, and no ``before_request``."""
         if not _is_socket_event():
-            return cast("Session", values.__getattr__("curfew"))
+            return cast("Session", app_globals.__getattr__("curfew"))
         event = cast("Any", request)
         if not hasattr(event, "curfew"):
             self._check_app()
@@ -122,16 +122,16 @@ class Curfew:
             event.curfew = Session(web, state)
         return cast("Session", event.curfew)
 
-    def _leave(self, response: Response) -> Response:
+    def _after_request(self, response: Response) -> Response:
         session: Session | None = g.get("curfew")
         if session is None:
             return response
         state = session.state
         # Some extensions, such as Flask-RESTful, answer errors by themselves.
-        answer = state.error and response.status_code == 500 and answer_to(state.error, state.request)
-        if answer:
-            response.status_code, response.data = answer.status, answer.body
-            response.headers.update(answer.headers)
+        error_response = state.error and response.status_code == 500 and answer_to(state.error, state.request)
+        if error_response:
+            response.status_code, response.data = error_response.status, error_response.body
+            response.headers.update(error_response.headers)
         changes, cookies = state.finish(lambda name: ", ".join(response.headers.getlist(name)))
         for name, value in changes.items():
             response.headers.remove(name)
@@ -141,33 +141,33 @@ class Curfew:
             response.headers.add("Set-Cookie", cookie)
         # A file that is the same for all users keeps the fast path of the server.
         if response.is_streamed and state.identity is not None and (state.was_read or response.content_length is None):
-            parts = cast("Any", response.response)
-            response.call_on_close(getattr(parts, "close", bool))  # A response to HEAD never begins to read the parts.
-            response.response, response.direct_passthrough = session.until_ended(parts), False
+            chunks = cast("Any", response.response)
+            response.call_on_close(getattr(chunks, "close", bool))  # A response to HEAD never begins to read the parts.
+            response.response, response.direct_passthrough = session.until_ended(chunks), False
         return response
 
-    def _refuse(self, error: CurfewError) -> Response:
-        answer = answer_to(error, _request(), self._web().login_url)
-        if answer is None:
+    def _handle_error(self, error: CurfewError) -> Response:
+        error_response = answer_to(error, _request(), self._web().login_url)
+        if error_response is None:
             raise error
-        return _response(answer)
+        return _response(error_response)
 
 
 def _is_socket_event() -> bool:
     return has_request_context() and hasattr(request, "sid") and hasattr(request, "event")
 
 
-def _end_refused_socket(_error: BaseException | None) -> None:
+def _disconnect_rejected_socket(_error: BaseException | None) -> None:
     """Socket.IO keeps a client whose ``connect`` handler has raised, and sends it each broadcast."""
     event = cast("Any", request)
     if _is_socket_event() and event.event["message"] == "connect" and hasattr(event, "curfew") and g.curfew.state.error:
         current_app.extensions["socketio"].server.disconnect(event.sid, namespace=event.namespace)
 
 
-def _refuse_guard_above_route(app: Flask) -> None:
+def _reject_guard_above_route(app: Flask) -> None:
     """There, the route has the bare function, which has lost its name to a guard that no route has."""
-    handlers = [it for other in list(_APPS) for it in _handlers(other)]
-    guarded = {view for it in handlers for view in getattr(it, "curfew_wraps", ())}
+    handlers = [handler for other in list(_APPS) for handler in _handlers(other)]
+    guarded = {view for handler in handlers for view in getattr(handler, "curfew_wraps", ())}
     for view in filter(inspect.isfunction, _handlers(app)):
         if is_below_a_guard(view) or (view in _WRAPPED and view not in guarded and not has_its_name(view)):
             raise RuntimeError(describe_guard_above_route(view))
@@ -180,10 +180,10 @@ def _handlers(app: Flask) -> Iterator[Any]:
         yield from hooks
     server = getattr(app.extensions.get("socketio"), "server", None)
     for events in getattr(server, "handlers", {}).values():
-        yield from (getattr(it, "__wrapped__", it) for it in events.values())
+        yield from (getattr(handler, "__wrapped__", handler) for handler in events.values())
 
 
-def _layers(view: Any) -> Iterator[Any]:
+def _wrapper_chain(view: Any) -> Iterator[Any]:
     """A function, and those that its decorators wrap."""
     while inspect.isfunction(view):
         yield view
@@ -224,8 +224,8 @@ def login_required(
             return cast("T", current_app.ensure_sync(view)(*arguments, **options))
 
         if inspect.isfunction(view) and not has_request_context():
-            _WRAPPED.update(_layers(view))
-            cast("Any", guarded).curfew_wraps = (*_layers(view), *getattr(view, "curfew_wraps", ()))
+            _WRAPPED.update(_wrapper_chain(view))
+            cast("Any", guarded).curfew_wraps = (*_wrapper_chain(view), *getattr(view, "curfew_wraps", ()))
         return guarded
 
     return decorate(protect, view)
@@ -250,5 +250,5 @@ def _request() -> WebRequest:
     )
 
 
-def _response(answer: Answer) -> Response:
-    return Response(answer.body, answer.status, answer.headers)
+def _response(error_response: Answer) -> Response:
+    return Response(error_response.body, error_response.status, error_response.headers)

@@ -68,8 +68,8 @@ class CurfewAuthentication(BaseAuthentication):
 
     def authenticate_header(self, request: Request) -> str:
         """``WWW-Authenticate``. Without it, the response would be 403."""
-        refused = session_of(request).state.refused
-        return "Bearer" if refused is None else challenge_for(refused)
+        rejection = session_of(request).state.refused
+        return "Bearer" if rejection is None else challenge_for(rejection)
 
 
 class DjangoUserAuthentication(CurfewAuthentication):
@@ -101,44 +101,44 @@ class _Permission(BasePermission):
         earlier_error = session.state.error
         try:
             run(session.steps.check(self.guard))  # The middleware makes the response to a refusal.
-        except (LoginRequired, StepUpRequired) as refusal:
+        except (LoginRequired, StepUpRequired) as rejection:
             if not _has_alternative(view):
                 raise
             session.state.error = earlier_error
-            view.permission_denied = functools.partial(_deny, refusal)  # Each request has its own view object.
+            view.permission_denied = functools.partial(_deny, rejection)  # Each request has its own view object.
             return False
         return True
 
 
 def _has_alternative(view: Any) -> bool:
     """Whether the view has a permission such as ``require() | ReadOnly``."""
-    parts = [part for it in getattr(view, "get_permissions", list)() for part in _parts(it)]
-    return any(isinstance(it, _Permission) for part in parts if isinstance(part, OR) for it in _parts(part))
+    parts = [part for permission in getattr(view, "get_permissions", list)() for part in _flatten(permission)]
+    return any(isinstance(operand, _Permission) for part in parts if isinstance(part, OR) for operand in _flatten(part))
 
 
-def _deny(refusal: CurfewError, request: Request, *_: object, **__: object) -> NoReturn:
+def _deny(rejection: CurfewError, request: Request, *_: object, **__: object) -> NoReturn:
     """For its forms and for ``OPTIONS``, the framework tries other methods, and catches only its own errors."""
-    raise refusal if request.method == request._request.method else PermissionDenied()
+    raise rejection if request.method == request._request.method else PermissionDenied()
 
 
-def _parts(permission: object) -> Iterator[Any]:
+def _flatten(permission: object) -> Iterator[Any]:
     """A permission or its class, and the operands of its ``&``, ``|`` and ``~``."""
     yield permission
     for name in ("op1", "op2", "op1_class", "op2_class"):
         if hasattr(permission, name):
-            yield from _parts(getattr(permission, name))
+            yield from _flatten(getattr(permission, name))
 
 
 def refuse_unread_permission(view: Any) -> None:
     """Internal. The framework reads ``@permission_classes`` only below ``@api_view``."""
-    kind = getattr(view, "cls", None)
-    readers = [getattr(kind, name, None) for name in ("get_permissions", "check_permissions")]
-    if any(getattr(it, "__module__", None) != "rest_framework.views" for it in readers):
+    view_class = getattr(view, "cls", None)
+    readers = [getattr(view_class, name, None) for name in ("get_permissions", "check_permissions")]
+    if any(getattr(reader, "__module__", None) != "rest_framework.views" for reader in readers):
         return  # The application may read them by itself.
     names = view.actions.values() if getattr(view, "actions", None) else view.cls.http_method_names
-    for handler in (view, *(getattr(kind, name, None) for name in names)):
-        parts = [part for it in getattr(handler, "permission_classes", ()) for part in _parts(it)]
-        if any(isinstance(it, type) and issubclass(it, _Permission) for it in parts):
+    for handler in (view, *(getattr(view_class, name, None) for name in names)):
+        parts = [part for permission in getattr(handler, "permission_classes", ()) for part in _flatten(permission)]
+        if any(isinstance(part, type) and issubclass(part, _Permission) for part in parts):
             raise wrong_setting(
                 f"@permission_classes does not guard {view.cls.__name__}; put it below @api_view, "
                 "or set permission_classes in the class or in @action(...)"

@@ -26,7 +26,7 @@ DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
 STAND_IN_KEY = "key-of-the-stand-in"
 """What is made under a stand-in needs no API key. This one is never sent to a node."""
-_CREATE_KEY = (
+_CREATE_KEY_HINT = (
     "run `curfew applications add NAME`, then set the variables that it prints "
     "(instead of CURFEW_API_KEY, you can set CURFEW_KEY_FILE to a file that contains the key)"
 )
@@ -77,17 +77,17 @@ class Settings:
             ApiKeyRefused: There is no API key.
         """
         check_options(options)
-        is_real = _process.stand_in is None
-        issuers = _issuers(options.get("issuer")) or _issuers(os.environ.get("CURFEW_ISSUER"))
+        is_real = _process.fake_cluster is None
+        issuers = _parse_issuers(options.get("issuer")) or _parse_issuers(os.environ.get("CURFEW_ISSUER"))
         settings = cls(
-            nodes=_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
+            nodes=_parse_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
             api_key=_api_key(options.get("api_key")),
             issuer=issuers[0] if issuers else None,
             other_issuers=issuers[1:],
-            audience=_text(options.get("audience")) or _text(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
+            audience=_clean(options.get("audience")) or _clean(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
             leeway_seconds=options.get("leeway_seconds", 5),
             timeout=float(options.get("timeout", 10.0)),
-            ca=options.get("ca") or (_file_in("CURFEW_CA_FILE") if is_real else None) or None,
+            ca=options.get("ca") or (_read_file_from_env("CURFEW_CA_FILE") if is_real else None) or None,
         )
         settings.ssl_context()
         return settings
@@ -113,12 +113,12 @@ def check_options(options: Mapping[str, Any]) -> None:
         raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
     if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
         raise wrong_setting("timeout must be more than 0 seconds")
-    _issuers(options.get("issuer"))
+    _parse_issuers(options.get("issuer"))
     for name in ("api_key", "audience", "ca"):
         if not isinstance(options.get(name), (str, type(None))):
             raise wrong_setting(f"{name} must be a string")
     if (nodes := options.get("nodes")) and not isinstance(nodes, Iterator):  # An iterator can be read only once.
-        _nodes(nodes)
+        _parse_nodes(nodes)
 
 
 def wrong_setting(message: str) -> SettingsError:
@@ -126,21 +126,21 @@ def wrong_setting(message: str) -> SettingsError:
     return SettingsError(message, code="invalid_settings")
 
 
-def _text(value: str | None) -> str:
+def _clean(value: str | None) -> str:
     """The value without what editors and shells add: a byte-order mark, white space, quotes."""
     text = (value or "").strip().removeprefix("\ufeff").strip()
     quoted = len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'"
-    return _text(text[1:-1]) if quoted else text
+    return _clean(text[1:-1]) if quoted else text
 
 
-def _issuers(setting: object) -> tuple[str, ...]:
+def _parse_issuers(setting: object) -> tuple[str, ...]:
     """Returns an empty tuple if the setting is unset or blank."""
-    if setting is None or (isinstance(setting, str) and not _text(setting)):
+    if setting is None or (isinstance(setting, str) and not _clean(setting)):
         return ()
-    entries = _text(setting).split(",") if isinstance(setting, str) else setting
+    entries = _clean(setting).split(",") if isinstance(setting, str) else setting
     if not isinstance(entries, Sequence) or not all(isinstance(entry, str) for entry in entries):
         raise wrong_setting("issuer must be a string or a list of strings")
-    issuers = tuple(filter(None, (_text(entry).strip("\"'") for entry in entries)))
+    issuers = tuple(filter(None, (_clean(entry).strip("\"'") for entry in entries)))
     if not issuers:
         raise wrong_setting("the list of issuers is empty; specify at least one, or remove the setting")
     return issuers
@@ -148,30 +148,30 @@ def _issuers(setting: object) -> tuple[str, ...]:
 
 def key_is_missing() -> ApiKeyRefused:
     """The error, with the remedy."""
-    in_tests = "; tests need no key with curfew.testing: use the fixture `curfew`, or call install() in conftest.py"
-    hint = in_tests if "pytest" in sys.modules else ""
-    return ApiKeyRefused(f"there is no API key; {_CREATE_KEY}{hint}", code="api_key_missing")
+    test_hint = "; tests need no key with curfew.testing: use the fixture `curfew`, or call install() in conftest.py"
+    hint = test_hint if "pytest" in sys.modules else ""
+    return ApiKeyRefused(f"there is no API key; {_CREATE_KEY_HINT}{hint}", code="api_key_missing")
 
 
-def _api_key(given: str | None) -> str:
-    key = _text(given) or _text(os.environ.get("CURFEW_API_KEY"))
-    key = key or (_file_in("CURFEW_KEY_FILE") if _process.stand_in is None else STAND_IN_KEY)
+def _api_key(option: str | None) -> str:
+    key = _clean(option) or _clean(os.environ.get("CURFEW_API_KEY"))
+    key = key or (_read_file_from_env("CURFEW_KEY_FILE") if _process.fake_cluster is None else STAND_IN_KEY)
     if not key:
         raise key_is_missing()
     if not re.fullmatch("[!-~]+", key):
-        raise wrong_setting(f"the API key contains invalid characters; {_CREATE_KEY}")
+        raise wrong_setting(f"the API key contains invalid characters; {_CREATE_KEY_HINT}")
     return key
 
 
-def _file_in(variable: str) -> str:
+def _read_file_from_env(variable: str) -> str:
     """The text of the file that a variable of the environment names."""
-    path = _text(os.environ.get(variable))
+    path = _clean(os.environ.get(variable))
     if not path:
         return ""
     try:
         content = Path(path).read_bytes()
         utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = _text(content.decode("utf-16" if utf16 else "utf-8"))
+        text = _clean(content.decode("utf-16" if utf16 else "utf-8"))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not a text file"
         raise wrong_setting(f"the file in {variable} cannot be read: {path}: {reason}") from None
@@ -180,15 +180,17 @@ def _file_in(variable: str) -> str:
     return text
 
 
-def _nodes(given: str | Iterable[str]) -> tuple[str, ...]:
-    texts = [given] if isinstance(given, str) else list(given)
-    urls = [_node(url) for text in texts for part in re.split(r"[\s,]+", _text(text)) if (url := _text(part))]
+def _parse_nodes(option: str | Iterable[str]) -> tuple[str, ...]:
+    entries = [option] if isinstance(option, str) else list(option)
+    urls = [
+        _parse_node_url(url) for text in entries for part in re.split(r"[\s,]+", _clean(text)) if (url := _clean(part))
+    ]
     if not urls:
         raise wrong_setting(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
     return tuple(dict.fromkeys(urls))
 
 
-def _node(url: str) -> str:
+def _parse_node_url(url: str) -> str:
     """Checks the URL of a node. No message repeats the URL, because it may have a password."""
     try:
         parts = urlsplit(url)
@@ -197,9 +199,9 @@ def _node(url: str) -> str:
         host, port, parts = None, None, urlsplit("")
     if parts.scheme not in ("http", "https") or not host:
         raise wrong_setting(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
-    place = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"
+    origin = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"
     if parts.username is not None or parts.password is not None:
-        raise wrong_setting(f"the URL of the node {place} has a username or password; remove it, and use an API key")
+        raise wrong_setting(f"the URL of the node {origin} has a username or password; remove it, and use an API key")
     if parts.path not in ("", "/") or parts.query or parts.fragment:
-        raise wrong_setting(f"the URL of the node {place} has a path; remove what follows the host and port")
-    return place
+        raise wrong_setting(f"the URL of the node {origin} has a path; remove what follows the host and port")
+    return origin

@@ -16,7 +16,7 @@ from ._verifier.clock import Clocks
 from ._verifier.core import Core
 from ._verifier.keys import KeysError
 from ._verifier.messages import FeedError
-from ._verifier.tracker import Due, Tracker
+from ._verifier.tracker import StreamUpdate, Tracker
 from ._verifier.watches import Watches
 from .errors import Refused
 
@@ -44,51 +44,53 @@ class Scenario:
         for number, step in enumerate(self.scenario["steps"]):
             self.boot_us, self.wall_ms = step["boot_us"], step["wall_ms"]
             self.clocks.read()
-            ((act, value),) = ((name, it) for name, it in step.items() if name not in ("boot_us", "wall_ms"))
-            if not self._is_right(act, value):
+            ((action, value),) = (
+                (name, argument) for name, argument in step.items() if name not in ("boot_us", "wall_ms")
+            )
+            if not self._run_step(action, value):
                 yield number
 
-    def _is_right(self, act: str, value: Any) -> bool:
+    def _run_step(self, action: str, value: Any) -> bool:
         now = self.clocks.read()
-        if act == "stream":
+        if action == "stream":
             return self._stream(value["text"].encode(), value.get("due"))
-        if act == "verify":
+        if action == "verify":
             return self._verdict(self.scenario["jwts"][value["jwt"]]) == str(value["verdict"])
-        if act == "position":
+        if action == "position":
             return str(self.tracker.position) == str(value)
-        if act == "remembered":
-            return self.core.remembered(now) == int(value)
-        if act == "ask":
-            self.tracker.ask(value, now)
-        elif act == "opened":
+        if action == "remembered":
+            return self.core.retained_count(now) == int(value)
+        if action == "ask":
+            self.tracker.register_nonce(value, now)
+        elif action == "opened":
             self.tracker.open()
             self.has_left = False
         else:
-            self._respond(act, value)
+            self._apply_response(action, value)
         return True
 
-    def _respond(self, act: str, value: str) -> None:
+    def _apply_response(self, action: str, value: str) -> None:
         """A response that cannot be read changes nothing; the next steps show that."""
         now = self.clocks.read()
         try:
-            if act == "list":
+            if action == "list":
                 self.tracker.read_list(value.encode(), now)
-            elif act == "ack":
+            elif action == "ack":
                 self.tracker.read_ack(value.encode(), None, now)
-            elif act == "jwks":
-                self.core.set_keys(self.scenario["jwks"][value].encode(), self.core.keys_wanted)
+            elif action == "jwks":
+                self.core.set_keys(self.scenario["jwks"][value].encode(), self.core.key_fetches_requested)
             else:
-                raise SystemExit(f"this release does not know the step `{act}`; upgrade the package")
+                raise SystemExit(f"this release does not know the step `{action}`; upgrade the package")
         except (FeedError, KeysError):
             pass
 
     def _stream(self, data: bytes, expected: list[str] | None) -> bool:
         due: set[str] = set()
-        for at in range(0, len(data), self.piece):
+        for offset in range(0, len(data), self.piece):
             if self.has_left:
                 break
             try:
-                due |= _words(self.tracker.receive(data[at : at + self.piece], self.clocks.read()))
+                due |= _due_actions(self.tracker.receive(data[offset : offset + self.piece], self.clocks.read()))
             except FeedError:
                 self.has_left = True
                 due.add("reconnect")
@@ -97,14 +99,14 @@ class Scenario:
     def _verdict(self, jwt: str) -> str:
         try:
             self.core.verify(jwt, self.clocks.read())
-        except Refused as refused:
-            return refused.code
+        except Refused as rejection:
+            return rejection.code
         return "accepted"
 
 
-def _words(due: Due) -> set[str]:
-    words = {"keys": due.keys, "resync": due.resync, f"confirm {due.confirm}": due.confirm is not None}
-    return {word for word, is_due in words.items() if is_due}
+def _due_actions(due: StreamUpdate) -> set[str]:
+    actions = {"keys": due.keys, "resync": due.resync, f"confirm {due.confirm}": due.confirm is not None}
+    return {action for action, is_due in actions.items() if is_due}
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -119,9 +121,11 @@ def main(arguments: Sequence[str]) -> int:
     failed = 0
     for file in files:
         scenario = json.loads(file.read_text(encoding="utf-8"))
-        wrong = sorted({step for piece in (WHOLE, 1) for step in Scenario(scenario, piece).wrong_steps()})
-        print(f"FAILED {scenario['name']} step {wrong[0]}" if wrong else f"passed {scenario['name']}")
-        failed += bool(wrong)
+        failed_steps = sorted(
+            {step for chunk_size in (WHOLE, 1) for step in Scenario(scenario, chunk_size).wrong_steps()}
+        )
+        print(f"FAILED {scenario['name']} step {failed_steps[0]}" if failed_steps else f"passed {scenario['name']}")
+        failed += bool(failed_steps)
     return min(failed, 1)
 
 

@@ -42,7 +42,7 @@ class VerifiedSession:
 def _copy(value: Any) -> Any:
     """A copy of a dict or a list that came from JSON."""
     copy = value.copy()
-    for name, it in copy.items() if type(copy) is dict else enumerate(copy):
-        if type(it) is dict or type(it) is list:
-            copy[name] = _copy(it)
+    for name, child in copy.items() if type(copy) is dict else enumerate(copy):
+        if type(child) is dict or type(child) is list:
+            copy[name] = _copy(child)
     return copy

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from . import _process
-from ._verifier.following import Following
+from ._verifier.subscription import Subscription
 from .errors import ApiKeyRefused, Refused, Unavailable
 from .settings import Settings
 
@@ -59,26 +59,26 @@ class Verifier:
         'ada'
     """
 
-    _starts_at_once = True
+    _starts_eagerly = True
 
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
-        self._following = _process.PerProcess(functools.partial(Following, self._settings))
+        self._subscription = _process.PerProcess(functools.partial(Subscription, self._settings))
         self._is_closed = False
         _verifiers.add(self)
-        if self._starts_at_once and not _process.is_uwsgi_master():
-            self._following.get().start()
+        if self._starts_eagerly and not _process.is_uwsgi_master():
+            self._subscription.get().start()
 
-    def _own(self) -> Following:
+    def _ensure_subscription(self) -> Subscription:
         """What follows the feed in this process. It starts now at the latest."""
-        following = self._following.get()
-        if not (following.has_started or self._is_closed or _process.is_uwsgi_master()):
-            following.start(is_late=True)
-        return following
+        subscription = self._subscription.get()
+        if not (subscription.has_started or self._is_closed or _process.is_uwsgi_master()):
+            subscription.start(is_late=True)
+        return subscription
 
     @property
     def _feed(self) -> Feed:
-        return self._own().feed
+        return self._ensure_subscription().feed
 
     def verify(self, jwt: str) -> VerifiedSession:
         """Checks a JWT without a request to a node.
@@ -89,15 +89,15 @@ class Verifier:
         Raises:
             Refused: ``code`` gives the reason. Respond with ``status``: 401, or 503 while the verifier is stale.
         """
-        following = self._own()
-        feed = following.feed
-        if self._starts_at_once:
-            following.wait_for_start()
+        subscription = self._ensure_subscription()
+        feed = subscription.feed
+        if self._starts_eagerly:
+            subscription.wait_for_start()
         try:
             return feed.core.verify(jwt, feed.clocks.read())
         except Refused:
             if feed.core.keys_due:
-                feed.calls_due.set()
+                feed.requests_due.set()
             raise
 
     def watch(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
@@ -110,9 +110,9 @@ class Verifier:
         Returns:
             A function that ends the watch.
         """
-        end = self._feed.watches.add(session, callback)
-        self._feed.call_watches()
-        return end
+        unwatch = self._feed.watches.add(session, callback)
+        self._feed.run_watch_callbacks()
+        return unwatch
 
     def ready(self, timeout: float = 10.0) -> None:
         """Waits until the verifier accepts JWTs.
@@ -124,28 +124,30 @@ class Verifier:
         if not _process.is_uwsgi_master():
             self._wait_until_ready(self._feed, timeout)
             return
-        trial = Following(self._settings)  # Each worker follows by itself, and no thread may be left for the fork.
-        trial.start()
+        temporary = Subscription(
+            self._settings
+        )  # Each worker follows by itself, and no thread may be left for the fork.
+        temporary.start()
         try:
-            self._wait_until_ready(trial.feed, timeout)
+            self._wait_until_ready(temporary.feed, timeout)
         finally:
-            trial.join()
+            temporary.join()
 
     def _wait_until_ready(self, feed: Feed, timeout: float) -> None:
         deadline = time.monotonic() + timeout
         with feed.changed:
             while not feed.is_ready():
-                if feed.refused_status == 403:
+                if feed.key_rejection_status == 403:
                     message = "the API key lacks the scope revocations:read; create another one with this scope"
                     raise ApiKeyRefused(message, code="insufficient_scope", status=403)
-                if feed.refused_status:
+                if feed.key_rejection_status:
                     message = "the nodes do not recognize the API key; check CURFEW_API_KEY or CURFEW_KEY_FILE"
                     raise ApiKeyRefused(message, code="api_key_invalid", status=401)
-                left = deadline - time.monotonic()
-                if left <= 0 or self._is_closed:
-                    why = "it is closed" if self._is_closed else feed.trouble
-                    raise Unavailable(f"the verifier is not ready: {why}", code="verifier_stale", retry_after=1.0)
-                feed.changed.wait(left)
+                remaining = deadline - time.monotonic()
+                if remaining <= 0 or self._is_closed:
+                    reason = "it is closed" if self._is_closed else feed.last_error
+                    raise Unavailable(f"the verifier is not ready: {reason}", code="verifier_stale", retry_after=1.0)
+                feed.changed.wait(remaining)
 
     async def aready(self, timeout: float = 10.0) -> None:
         """Does the same as :meth:`ready` without blocking the event loop."""
@@ -159,13 +161,13 @@ class Verifier:
             fresh=feed.is_ready(),
             node=feed.node,
             revocations=len(feed.core.revocations),
-            trouble=feed.trouble if feed.node is None else None,
+            trouble=feed.last_error if feed.node is None else None,
         )
 
     def close(self) -> None:
         """Stops following and cancels all watches silently. Every JWT is soon rejected as ``verifier_stale``."""
         self._is_closed = True
-        self._following.get().close()
+        self._subscription.get().close()
 
     def __enter__(self) -> Self:
         return self
@@ -175,26 +177,26 @@ class Verifier:
     ) -> None:
         self.close()
 
-    def _continue_in_child(self) -> None:
+    def _restart_after_fork(self) -> None:
         """Restarts after a fork, because the threads are gone and any lock may be held forever."""
-        for inherited in self._following.made():
+        for inherited in self._subscription.values():
             inherited.abandon()
-        if self._starts_at_once and not self._is_closed and _process.may_start_threads_at_fork():
-            self._following.get().start()
+        if self._starts_eagerly and not self._is_closed and _process.may_start_threads_at_fork():
+            self._subscription.get().start()
 
 
 class LazyVerifier(Verifier):
     """The verifier of a web application. It starts with its first use, so never in a process that only forks."""
 
-    _starts_at_once = False
+    _starts_eagerly = False
 
     def start(self) -> None:
         """Starts now, in a process that serves requests."""
-        self._own()
+        self._ensure_subscription()
 
     def wait_for_start(self) -> None:
         """Spares the first requests of a process a call to a node."""
-        self._own().wait_for_start()
+        self._ensure_subscription().wait_for_start()
 
     @property
     def core(self) -> Core:
@@ -212,7 +214,7 @@ _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()
 
 def _after_fork_in_child() -> None:
     for verifier in list(_verifiers):
-        verifier._continue_in_child()
+        verifier._restart_after_fork()
 
 
 if hasattr(os, "register_at_fork"):

@@ -34,8 +34,8 @@ def verdict(verifier: Verifier, jwt: str) -> str:
     """``accepted``, or the code of the refusal."""
     try:
         verifier.verify(jwt)
-    except Refused as refused:
-        return refused.code
+    except Refused as rejection:
+        return rejection.code
     return "accepted"
 
 

@@ -14,12 +14,12 @@ from curfew.testing import install
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 
-FRIEND = "https://friend.example"
-OPTIONS: Any = {"trusted_origins": [FRIEND], "cross_site_paths": ["/callback"]}
-STRONG: Any = {"acr": "aal2", "max_age_seconds": 300}
-PUBLIC = {"Cache-Control": "public, max-age=60"}
-LOGGED_IN = {**PUBLIC, "Set-Cookie": "theme=dark"}
-BY_LANGUAGE = {"Vary": "Accept-Language"}
+TRUSTED_ORIGIN = "https://friend.example"
+OPTIONS: Any = {"trusted_origins": [TRUSTED_ORIGIN], "cross_site_paths": ["/callback"]}
+STEP_UP_OPTIONS: Any = {"acr": "aal2", "max_age_seconds": 300}
+PUBLIC_HEADERS = {"Cache-Control": "public, max-age=60"}
+LOGIN_HEADERS = {**PUBLIC_HEADERS, "Set-Cookie": "theme=dark"}
+VARY_HEADERS = {"Vary": "Accept-Language"}
 
 if os.environ.get("STAND_IN"):
     install()
@@ -56,9 +56,9 @@ def tokens(session: Any) -> dict[str, Any]:
     return {"jwt": session.jwt, "refresh_token": session.refresh_token}
 
 
-def try_guard(make: Callable[..., object], query: Mapping[str, Any]) -> str:
+def try_guard(make_guard: Callable[..., object], query: Mapping[str, Any]) -> str:
     try:
-        make(**json.loads(query["options"].replace('"max_age"', '"max_age_seconds"')))
+        make_guard(**json.loads(query["options"].replace('"max_age"', '"max_age_seconds"')))
     except SettingsError:
         return "refused"
     return "made"
@@ -76,13 +76,13 @@ def events(session: Any) -> Iterator[str]:
     return iter(lambda: f"data: {session.claims['role']}\n\n", None)
 
 
-def slowly(parts: Iterator[str]) -> Iterator[str]:
+def throttle(parts: Iterator[str]) -> Iterator[str]:
     for part in parts:
         yield part
         time.sleep(0.1)
 
 
-async def aslowly(parts: Iterator[str]) -> AsyncIterator[str]:
+async def athrottle(parts: Iterator[str]) -> AsyncIterator[str]:
     for part in parts:
         yield part
         await asyncio.sleep(0.1)

@@ -22,7 +22,7 @@ settings.configure(
     ALLOWED_HOSTS=["*"],
     ROOT_URLCONF=__name__,
     MIDDLEWARE=["curfew.django.CurfewMiddleware", "corsheaders.middleware.CorsMiddleware"],
-    CORS_ALLOWED_ORIGINS=[common.FRIEND],
+    CORS_ALLOWED_ORIGINS=[common.TRUSTED_ORIGIN],
     CORS_ALLOW_CREDENTIALS=True,
     CURFEW=common.OPTIONS,
     REST_FRAMEWORK={
@@ -35,11 +35,11 @@ django.setup()
 
 def handle(request: Any, name: str) -> Any:
     session, query = request.curfew, request.GET
-    slowly: Any = common.aslowly if isinstance(request, ASGIRequest) else common.slowly
+    throttle: Any = common.athrottle if isinstance(request, ASGIRequest) else common.throttle
     time.sleep(common.seconds(query))
     match name:
         case "hello":
-            return HttpResponse(session.user_id or "nobody", headers=common.BY_LANGUAGE)
+            return HttpResponse(session.user_id or "nobody", headers=common.VARY_HEADERS)
         case "me":
             return JsonResponse(common.me(session))
         case "checked":
@@ -48,18 +48,18 @@ def handle(request: Any, name: str) -> Any:
             return HttpResponse(common.try_guard(make_guard, query))
         case "login" | "callback":
             session.login(query["user"], **common.login_options(query))
-            return HttpResponse(headers=common.LOGGED_IN)
+            return HttpResponse(headers=common.LOGIN_HEADERS)
         case "logout-everywhere":
             session.logout_everywhere(keep_this="keep" in query)
         case "rotation":
             common.rotation(session, query, request.body)
-            return JsonResponse(common.tokens(session), headers=common.PUBLIC)
+            return JsonResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
         case "factor":
             session.add_factor("otp")
         case "download":
-            return StreamingHttpResponse(slowly(common.rows(query)), content_type="text/csv")
+            return StreamingHttpResponse(throttle(common.rows(query)), content_type="text/csv")
         case "events":
-            return StreamingHttpResponse(slowly(common.events(session)), content_type="text/event-stream")
+            return StreamingHttpResponse(throttle(common.events(session)), content_type="text/event-stream")
         case "client":
             return JsonResponse(common.call(request.body))
     return HttpResponse(name)
@@ -70,14 +70,14 @@ async def logout(request: Any) -> HttpResponse:
     return HttpResponse()
 
 
-@login_required(**common.STRONG)
-class Strong(View):
+@login_required(**common.STEP_UP_OPTIONS)
+class StepUpView(View):
     async def get(self, _: object, name: str) -> HttpResponse:
         return HttpResponse(name)
 
 
 make_guard: Any = login_required
-views: list[Any] = [login_required(handle), Strong.as_view(), handle]
+views: list[Any] = [login_required(handle), StepUpView.as_view(), handle]
 if os.environ.get("REST_FRAMEWORK"):
     from rest_framework.views import APIView
 
@@ -90,10 +90,13 @@ if os.environ.get("REST_FRAMEWORK"):
         post = get
 
     make_guard = require
-    views = [Api.as_view(permission_classes=it) for it in ([require()], [require(**common.STRONG)], [])]
+    views = [
+        Api.as_view(permission_classes=permissions)
+        for permissions in ([require()], [require(**common.STEP_UP_OPTIONS)], [])
+    ]
 
 urlpatterns = [
-    path("public", lambda _: HttpResponse("public", headers=common.PUBLIC)),
+    path("public", lambda _: HttpResponse("public", headers=common.PUBLIC_HEADERS)),
     path("devices", devices),
     path("logout", logout),
     *map(re_path, ("^(me|download|events)$", "^(strong)$", "^(.*)$"), views),

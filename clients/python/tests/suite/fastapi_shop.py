@@ -11,18 +11,18 @@ from fastapi.responses import JSONResponse, StreamingResponse
 from curfew.fastapi import CurfewMiddleware, Session, SyncSession, UserId, devices, require
 
 app = FastAPI()
-app.add_middleware(CORSMiddleware, allow_origins=[common.FRIEND], allow_credentials=True)
+app.add_middleware(CORSMiddleware, allow_origins=[common.TRUSTED_ORIGIN], allow_credentials=True)
 app.add_middleware(CurfewMiddleware, **common.OPTIONS)
 app.middleware("http")(lambda request, call_next: call_next(request))
 app.add_route("/devices", devices, ["GET", "POST"])
-app.get("/public")(lambda: Response("public", headers=common.PUBLIC))
-app.get("/strong", dependencies=[require(**common.STRONG)])(lambda: Response("strong"))
+app.get("/public")(lambda: Response("public", headers=common.PUBLIC_HEADERS))
+app.get("/strong", dependencies=[require(**common.STEP_UP_OPTIONS)])(lambda: Response("strong"))
 
 
 @app.get("/hello")
 async def hello(request: Request, session: Session) -> Response:
     await asyncio.sleep(common.seconds(request.query_params))
-    return Response(session.user_id or "nobody", headers=common.BY_LANGUAGE)
+    return Response(session.user_id or "nobody", headers=common.VARY_HEADERS)
 
 
 @app.api_route("/me", methods=["GET", "POST"])
@@ -46,7 +46,7 @@ async def guard(request: Request) -> Response:
 @app.post("/callback")
 async def login(request: Request, session: Session, user: str) -> Response:
     await session.login(user, **common.login_options(request.query_params))
-    return Response(headers=common.LOGGED_IN)
+    return Response(headers=common.LOGIN_HEADERS)
 
 
 @app.post("/logout")
@@ -62,7 +62,7 @@ async def logout_everywhere(session: Session, keep: bool = False) -> None:
 @app.post("/rotation")
 async def rotation(request: Request, session: Session) -> Response:
     await common.rotation(session, request.query_params, await request.body())
-    return JSONResponse(common.tokens(session), headers=common.PUBLIC)
+    return JSONResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
 
 
 @app.post("/factor")
@@ -72,12 +72,12 @@ async def factor(session: Session) -> None:
 
 @app.get("/download")
 async def download(request: Request, _: UserId) -> Response:
-    return StreamingResponse(common.aslowly(common.rows(request.query_params)), media_type="text/csv")
+    return StreamingResponse(common.athrottle(common.rows(request.query_params)), media_type="text/csv")
 
 
 @app.get("/events")
 async def events(session: Session, _: UserId) -> Response:
-    return StreamingResponse(common.aslowly(common.events(session)), media_type="text/event-stream")
+    return StreamingResponse(common.athrottle(common.events(session)), media_type="text/event-stream")
 
 
 @app.websocket("/socket")

@@ -11,9 +11,9 @@ from flask_cors import CORS
 
 from curfew.flask import Curfew, devices, login_required
 
-BOTH = ["GET", "POST"]
+GET_AND_POST = ["GET", "POST"]
 app = Flask(__name__)
-CORS(app, origins=[common.FRIEND], supports_credentials=True)
+CORS(app, origins=[common.TRUSTED_ORIGIN], supports_credentials=True)
 Curfew(app, **common.OPTIONS)
 
 
@@ -22,9 +22,9 @@ def handle(name: str) -> Any:
     time.sleep(common.seconds(query))
     match name:
         case "public":
-            return name, common.PUBLIC
+            return name, common.PUBLIC_HEADERS
         case "hello":
-            return session.user_id or "nobody", common.BY_LANGUAGE
+            return session.user_id or "nobody", common.VARY_HEADERS
         case "me":
             return common.me(session)
         case "checked":
@@ -33,26 +33,26 @@ def handle(name: str) -> Any:
             return common.try_guard(login_required, query)
         case "login" | "callback":
             session.login(query["user"], **common.login_options(query))
-            return name, common.LOGGED_IN
+            return name, common.LOGIN_HEADERS
         case "logout":
             session.logout()
         case "logout-everywhere":
             session.logout_everywhere(keep_this="keep" in query)
         case "rotation":
             common.rotation(session, query, request.data)
-            return common.tokens(session), common.PUBLIC
+            return common.tokens(session), common.PUBLIC_HEADERS
         case "factor":
             session.add_factor("otp")
         case "download":
-            return Response(common.slowly(common.rows(query)), mimetype="text/csv")
+            return Response(common.throttle(common.rows(query)), mimetype="text/csv")
         case "events":
-            return Response(common.slowly(common.events(session)), mimetype="text/event-stream")
+            return Response(common.throttle(common.events(session)), mimetype="text/event-stream")
         case "client":
             return common.call(request.data)
     return name
 
 
-app.add_url_rule("/<any(me, download, events):name>", "guarded", login_required(handle), methods=BOTH)
-app.add_url_rule("/<any(strong):name>", "strong", login_required(**common.STRONG)(handle))
-app.add_url_rule("/<path:name>", view_func=handle, methods=BOTH)
-app.add_url_rule("/devices", view_func=devices, methods=BOTH)
+app.add_url_rule("/<any(me, download, events):name>", "guarded", login_required(handle), methods=GET_AND_POST)
+app.add_url_rule("/<any(strong):name>", "strong", login_required(**common.STEP_UP_OPTIONS)(handle))
+app.add_url_rule("/<path:name>", view_func=handle, methods=GET_AND_POST)
+app.add_url_rule("/devices", view_func=devices, methods=GET_AND_POST)

@@ -24,9 +24,9 @@ async def handle(request: Request) -> Response:
     await asyncio.sleep(common.seconds(query))
     match request.url.path:
         case "/public":
-            return Response("public", headers=common.PUBLIC)
+            return Response("public", headers=common.PUBLIC_HEADERS)
         case "/hello":
-            return Response(session.user_id or "nobody", headers=common.BY_LANGUAGE)
+            return Response(session.user_id or "nobody", headers=common.VARY_HEADERS)
         case "/me":
             return JSONResponse(common.me(session))
         case "/checked":
@@ -35,27 +35,27 @@ async def handle(request: Request) -> Response:
             return Response(common.try_guard(login_required, query))
         case "/login" | "/callback":
             await session.login(query["user"], **common.login_options(query))
-            return Response(headers=common.LOGGED_IN)
+            return Response(headers=common.LOGIN_HEADERS)
         case "/logout":
             await session.logout()
         case "/logout-everywhere":
             await session.logout_everywhere(keep_this="keep" in query)
         case "/rotation":
             await common.rotation(session, query, await request.body())
-            return JSONResponse(common.tokens(session), headers=common.PUBLIC)
+            return JSONResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
         case "/factor":
             await session.add_factor("otp")
         case "/download":
-            return StreamingResponse(session.until_ended(common.aslowly(common.rows(query))), media_type="text/csv")
+            return StreamingResponse(session.until_ended(common.athrottle(common.rows(query))), media_type="text/csv")
         case "/events":
-            events = session.until_ended(common.aslowly(common.events(session)))
+            events = session.until_ended(common.athrottle(common.events(session)))
             return StreamingResponse(events, media_type="text/event-stream")
         case "/client":
             return JSONResponse(common.call(await request.body()))
     return Response(request.url.path[1:])
 
 
-async def talk(socket: WebSocket) -> None:
+async def handle_socket(socket: WebSocket) -> None:
     await socket.accept()
     async for _ in socket.iter_text():
         await socket.send_text("{user_id} {role}".format(**common.me(session_of(socket.scope))))
@@ -67,14 +67,14 @@ class Devices:
     __call__ = staticmethod(devices)
 
 
-BOTH = ["GET", "POST"]
+GET_AND_POST = ["GET", "POST"]
 GUARD: Any = [Middleware(login_required)]
 routes = [
-    *(Route(path, handle, methods=BOTH, middleware=GUARD) for path in ("/me", "/download", "/events")),
-    Route("/strong", handle, middleware=[Middleware(login_required(**common.STRONG))]),
+    *(Route(path, handle, methods=GET_AND_POST, middleware=GUARD) for path in ("/me", "/download", "/events")),
+    Route("/strong", handle, middleware=[Middleware(login_required(**common.STEP_UP_OPTIONS))]),
     Route("/devices", Devices()),
-    WebSocketRoute("/socket", talk, middleware=GUARD),
-    Route("/{other}", handle, methods=BOTH),
+    WebSocketRoute("/socket", handle_socket, middleware=GUARD),
+    Route("/{other}", handle, methods=GET_AND_POST),
 ]
-cors = Middleware(CORSMiddleware, allow_origins=[common.FRIEND], allow_credentials=True)
+cors = Middleware(CORSMiddleware, allow_origins=[common.TRUSTED_ORIGIN], allow_credentials=True)
 app = CurfewMiddleware(Starlette(routes=routes, middleware=[cors]), **common.OPTIONS)

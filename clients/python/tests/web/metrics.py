@@ -11,9 +11,9 @@ if TYPE_CHECKING:
     from cluster import Cluster
 
 
-def authentications(cluster: Cluster) -> int:
+def authentication_count(cluster: Cluster) -> int:
     """How many requests to authenticate the first node has answered."""
     headers = {"Authorization": f"Bearer {cluster.key}"}
     metrics = httpx.get(f"{cluster.nodes[0].admin_url}/metrics", headers=headers, trust_env=False).text
-    line = r'curfew_http_requests_total\{listener="api",route="/v1/sessions/authenticate".*\} (\d+)'
-    return sum(map(int, re.findall(line, metrics)))
+    pattern = r'curfew_http_requests_total\{listener="api",route="/v1/sessions/authenticate".*\} (\d+)'
+    return sum(map(int, re.findall(pattern, metrics)))

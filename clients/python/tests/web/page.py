@@ -7,33 +7,33 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
 PAGES = (ROOT / "docs/use/python.md", ROOT / "docs/use/single-page-apps.md", ROOT / "clients/python/README.md")
-_PROGRAM = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+_EXAMPLE = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
-def programs() -> dict[str, str]:
+def examples() -> dict[str, str]:
     """The programs by the names of their files, which stand in their first lines. A later part continues a program."""
-    found: dict[str, str] = {}
+    sources: dict[str, str] = {}
     for page in PAGES:
-        parts = _PROGRAM.findall(page.read_text(encoding="utf-8"))
+        parts = _EXAMPLE.findall(page.read_text(encoding="utf-8"))
         assert parts, f"{page} has no programs"
         for name, text in parts:
-            found[name] = f"{found[name]}\n\n{text}" if name in found else text
-    return found
+            sources[name] = f"{sources[name]}\n\n{text}" if name in sources else text
+    return sources
 
 
-def verifier_program() -> str:
+def verifier_example() -> str:
     """The program in docs/use/verifiers.md, which expects a variable ``jwt``."""
     page = (ROOT / "docs/use/verifiers.md").read_text(encoding="utf-8")
-    found = re.search(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
-    assert found, "the page has no program in Python"
-    return found[1]
+    match = re.search(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    assert match, "the page has no program in Python"
+    return match[1]
 
 
-def write_programs(folder: Path) -> None:
+def write_examples(directory: Path) -> None:
     """Writes all of them to a folder."""
-    for name, text in programs().items():
-        before = DJANGO_SETTINGS if name == "settings.py" else ""
-        (folder / name).write_text(before + text, encoding="utf-8")
+    for name, text in examples().items():
+        prefix = DJANGO_SETTINGS if name == "settings.py" else ""
+        (directory / name).write_text(prefix + text, encoding="utf-8")
 
 
 DJANGO_SETTINGS = """

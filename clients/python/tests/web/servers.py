@@ -43,10 +43,10 @@ class Server:
 
 
 @contextmanager
-def serve(folder: Path, nodes: Iterable[str], key: str, *command: str, **environment: str) -> Iterator[Server]:
+def serve(directory: Path, nodes: Iterable[str], key: str, *command: str, **environment: str) -> Iterator[Server]:
     """Runs ``python -m COMMAND`` in the folder; ``{port}`` in it stands for a free port."""
     port = _reserve_port()
-    log = folder / f"log-{port}"
+    log = directory / f"log-{port}"
     settings = {
         "DJANGO_SETTINGS_MODULE": "settings",
         "CURFEW_URL": ",".join(nodes),
@@ -56,14 +56,16 @@ def serve(folder: Path, nodes: Iterable[str], key: str, *command: str, **environ
     with log.open("wb") as output:
         process = subprocess.Popen(
             [sys.executable, "-m", *(part.replace("{port}", str(port)) for part in command)],
-            cwd=folder,
+            cwd=directory,
             env={**os.environ, "PYTHONWARNINGS": "default", **settings},
             stdout=output,
             stderr=output,
         )
     server = Server(f"http://localhost:{port}", process, log)
     try:
-        wait_until("the web server answers", lambda: process.poll() is not None or _answers(server), START_SECONDS)
+        wait_until(
+            "the web server answers", lambda: process.poll() is not None or _is_responding(server), START_SECONDS
+        )
         assert process.poll() is None, server.log()
         yield server
     finally:
@@ -75,10 +77,10 @@ def serve(folder: Path, nodes: Iterable[str], key: str, *command: str, **environ
             process.wait()
 
 
-def serve_shop(folder: Path, cluster: Cluster) -> AbstractContextManager[Server]:
+def serve_shop(directory: Path, cluster: Cluster) -> AbstractContextManager[Server]:
     """Runs apps/shop.py with uvicorn."""
     command = ("uvicorn", "--port={port}", f"--app-dir={APPS}", "shop:app")
-    return serve(folder, cluster.urls, cluster.key, *command)
+    return serve(directory, cluster.urls, cluster.key, *command)
 
 
 def _reserve_port() -> int:
@@ -88,7 +90,7 @@ def _reserve_port() -> int:
         return int(listener.getsockname()[1])
 
 
-def _answers(server: Server) -> bool:
+def _is_responding(server: Server) -> bool:
     try:
         httpx.get(server.url, trust_env=False, timeout=5)
     except httpx.TransportError:

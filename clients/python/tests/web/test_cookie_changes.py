@@ -16,17 +16,17 @@ if TYPE_CHECKING:
 
     from cluster import Cluster
 
-    Ask = Callable[..., Any]
+    Post = Callable[..., Any]
 
 NAMES = [("shop.example", "__Host-session"), (None, "__Secure-session")]
 
 
 @pytest.fixture
-def start_shop(cluster: Cluster) -> Iterator[Callable[..., Ask]]:
+def start_shop(cluster: Cluster) -> Iterator[Callable[..., Post]]:
     """Each shop stands for a process that has just started."""
     started: list[Curfew] = []
 
-    def start(domain: str | None = None) -> Ask:
+    def start(domain: str | None = None) -> Post:
         app = Flask(__name__)
         started.append(Curfew(app, nodes=cluster.urls, api_key=cluster.key, domain=domain, secure=True))
         views: dict[str, Callable[[], Any]] = {
@@ -43,42 +43,42 @@ def start_shop(cluster: Cluster) -> Iterator[Callable[..., Ask]]:
         return lambda path, cookie="", **headers: client.post(path, headers={"Cookie": cookie, **headers})
 
     yield start
-    for it in started:
-        it._web().verifier.close()
-        it.close()
+    for extension in started:
+        extension._web().verifier.close()
+        extension.close()
 
 
 @pytest.mark.parametrize(("domain", "old_name"), NAMES)
 @pytest.mark.parametrize("path", ["/login", "/logout", "/everywhere"])
-def test_session_under_the_old_name_ends(
-    cluster: Cluster, start_shop: Callable[..., Ask], domain: str | None, old_name: str, path: str
+def test_session_in_previous_cookie_name_is_revoked(
+    cluster: Cluster, start_shop: Callable[..., Post], domain: str | None, old_name: str, path: str
 ) -> None:
-    ask, old = start_shop(domain), cluster.start_session("ada")
+    post, old = start_shop(domain), cluster.start_session("ada")
     cookie = f"{old_name}={old['session_token']}; {old_name}=cft_{'x' * 43}"
 
     def status() -> Any:
         return cluster.call("GET", f"/v1/sessions/{old['session']['session_id']}")["session"]["status"]
 
-    assert ask("/me", cookie).text == "None None"
-    assert ask(path, cookie, Origin="https://other.example").status_code in (401, 403)
+    assert post("/me", cookie).text == "None None"
+    assert post(path, cookie, Origin="https://other.example").status_code in (401, 403)
     assert status() == "active"
     if path == "/everywhere":
-        cookie += "; " + cookie_of(ask("/login"))
-    assert ask(path, cookie).status_code == 200
+        cookie += "; " + cookie_of(post("/login"))
+    assert post(path, cookie).status_code == 200
     assert status() == "revoked"
 
 
-def test_extend_gives_the_cookie_the_new_age(start_shop: Callable[..., Ask]) -> None:
-    ask = start_shop()
-    login = ask("/login")
-    extended = ask("/extend", cookie_of(login))
+def test_extend_updates_cookie_max_age(start_shop: Callable[..., Post]) -> None:
+    post = start_shop()
+    login = post("/login")
+    extended = post("/extend", cookie_of(login))
     assert (max_age(login), max_age(extended), cookie_of(extended)) == (600, 7200, cookie_of(login))
-    assert max_age(ask("/me", cookie_of(login))) is None
+    assert max_age(post("/me", cookie_of(login))) is None
 
 
-def test_cookie_follows_an_extension_from_elsewhere(cluster: Cluster, start_shop: Callable[..., Ask]) -> None:
-    ask = start_shop()
-    cookie = cookie_of(ask("/login"))
+def test_cookie_is_updated_after_external_extension(cluster: Cluster, start_shop: Callable[..., Post]) -> None:
+    post = start_shop()
+    cookie = cookie_of(post("/login"))
     assert max_age(start_shop()("/me", cookie)) is None
 
     def extend() -> Any:
@@ -90,7 +90,7 @@ def test_cookie_follows_an_extension_from_elsewhere(cluster: Cluster, start_shop
     # The change has the shop renew its JWT now.
     change = {"claims": {"role": "admin"}, "apply": "now", "confirm": "everywhere"}
     cluster.call("PATCH", f"/v1/sessions/{session['session_id']}", change)
-    for process in (ask, start_shop()):
+    for process in (post, start_shop()):
         assert max_age(process("/shared", cookie)) is None
         page = process("/me", cookie)
         assert (page.text, cookie_of(page), page.headers["Cache-Control"]) == ("bob admin", cookie, "no-store")
@@ -103,12 +103,14 @@ def cookie_of(response: Any) -> str:
 
 
 def max_age(response: Any) -> int | None:
-    found = re.search(r"Max-Age=(\d+)", response.headers.get("Set-Cookie", ""))
-    return int(found[1]) if found else None
+    match = re.search(r"Max-Age=(\d+)", response.headers.get("Set-Cookie", ""))
+    return int(match[1]) if match else None
 
 
-def test_login_ends_the_session_of_each_cookie(cluster: Cluster, start_shop: Callable[..., Ask]) -> None:
-    earlier = [cluster.start_session(it) for it in ("ada", "eve")]
-    start_shop("shop.example")("/login", "; ".join(f"__Secure-session={it['session_token']}" for it in earlier))
-    for it in earlier:
-        assert cluster.call("GET", f"/v1/sessions/{it['session']['session_id']}")["session"]["status"] == "revoked"
+def test_login_revokes_sessions_in_all_cookies(cluster: Cluster, start_shop: Callable[..., Post]) -> None:
+    previous = [cluster.start_session(user_id) for user_id in ("ada", "eve")]
+    start_shop("shop.example")(
+        "/login", "; ".join(f"__Secure-session={session['session_token']}" for session in previous)
+    )
+    for session in previous:
+        assert cluster.call("GET", f"/v1/sessions/{session['session']['session_id']}")["session"]["status"] == "revoked"

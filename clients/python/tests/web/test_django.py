@@ -43,7 +43,7 @@ from rest_framework.viewsets import ViewSet
 
 from curfew import SettingsError
 from curfew.django import login_required
-from curfew.flask import login_required as of_flask
+from curfew.flask import login_required as flask_login_required
 from curfew.rest_framework import DjangoUserAuthentication, require
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from curfew.testing import StandIn
 
 CURFEW = "curfew.django.CurfewMiddleware"
-UPDATE, FETCH = (f"django.middleware.cache.{it}CacheMiddleware" for it in ("Update", "FetchFrom"))
+UPDATE, FETCH = (f"django.middleware.cache.{prefix}CacheMiddleware" for prefix in ("Update", "FetchFrom"))
 calls: list[str] = []
 
 
@@ -116,25 +116,25 @@ class Notes(APIView):
     post = get
 
 
-class Unread(ViewSet):
+class IgnoredActionPermission(ViewSet):
     @action(detail=False)
     @permission_classes([IsAuthenticated & require()])
     def export(self, request: Any) -> Response:
         return Response("secret")
 
 
-class ReadByItself(Unread):
+class CustomPermissionLookup(IgnoredActionPermission):
     def get_permissions(self) -> Any:
-        return [it() for it in getattr(self, self.action).permission_classes]
+        return [permission() for permission in getattr(self, self.action).permission_classes]
 
 
-class UnreadMethod(APIView):
+class IgnoredMethodPermission(APIView):
     @permission_classes([require()])
     def get(self, request: Any) -> Response:
         return Response("secret")
 
 
-class OnMethod(View):
+class GuardOnMethod(View):
     @login_required
     def get(self, request: HttpRequest) -> HttpResponse:
         return HttpResponse("secret")
@@ -146,12 +146,12 @@ above_api_view.permission_classes = [require()]  # This is all that the decorato
 
 class Urls:
     urlpatterns = (
-        path("method", OnMethod.as_view()),
+        path("method", GuardOnMethod.as_view()),
         path("notes", Notes.as_view()),
-        path("unread/method", UnreadMethod.as_view()),
-        path("unread/action", Unread.as_view({"get": "export"})),
+        path("unread/method", IgnoredMethodPermission.as_view()),
+        path("unread/action", IgnoredActionPermission.as_view({"get": "export"})),
         path("unread/above", above_api_view),
-        path("read", ReadByItself.as_view({"get": "export"})),
+        path("read", CustomPermissionLookup.as_view({"get": "export"})),
         path("open", hello),
         path("guarded", login_required(hello)),
         path("cache-above", cache_page(60)(login_required(hello))),
@@ -178,7 +178,7 @@ def _project() -> Iterator[None]:
     "middleware", [[CURFEW], [UPDATE, CURFEW, FETCH], [CURFEW, UPDATE, FETCH], [UPDATE, FETCH, CURFEW]]
 )
 @pytest.mark.parametrize("page", ["/open", "/guarded", "/cache-above", "/cache-below", "/cache-alone", "/api"])
-def test_no_cache_serves_the_page_of_another(curfew: StandIn, middleware: list[str], page: str) -> None:
+def test_cache_never_serves_another_users_page(curfew: StandIn, middleware: list[str], page: str) -> None:
     with override_settings(MIDDLEWARE=middleware):
         ada, bob, nobody = Client(), Client(), Client()
         curfew.login("ada", ada)
@@ -192,16 +192,16 @@ def test_no_cache_serves_the_page_of_another(curfew: StandIn, middleware: list[s
             assert response.status_code == 401 or response.content == b"Hello None"
 
 
-def test_page_of_visitors_is_still_cached(curfew: StandIn) -> None:
+def test_anonymous_page_is_still_cached(curfew: StandIn) -> None:
     with override_settings(MIDDLEWARE=[UPDATE, CURFEW, FETCH]):
         assert Client().get("/open").content == Client().get("/open").content
     assert calls == ["/open"]
 
 
-def test_rest_framework_tells_401_from_503(curfew: StandIn) -> None:
+def test_rest_framework_distinguishes_401_from_503(curfew: StandIn) -> None:
     client = APIClient()
-    refused = client.get("/api")
-    assert (refused.status_code, refused["WWW-Authenticate"]) == (401, "Bearer")
+    rejection = client.get("/api")
+    assert (rejection.status_code, rejection["WWW-Authenticate"]) == (401, "Bearer")
     ada = curfew.login("ada", client)
     assert client.get("/api").json() == "Hello ada"
     assert client.get("/api/strong").json()["code"] == "reauthentication_required"
@@ -212,11 +212,11 @@ def test_rest_framework_tells_401_from_503(curfew: StandIn) -> None:
     assert client.get("/api")["WWW-Authenticate"] == 'Bearer error="invalid_token"'
 
 
-def test_rest_framework_finds_the_row_of_the_user(curfew: StandIn) -> None:
+def test_rest_framework_loads_the_django_user(curfew: StandIn) -> None:
     call_command("migrate", verbosity=0)
-    ada, gone = User.objects.create(username="ada"), User.objects.create(username="gone", is_active=False)
+    ada, inactive = User.objects.create(username="ada"), User.objects.create(username="gone", is_active=False)
     assert APIClient().get("/api/row", headers=curfew.login(str(ada.pk)).headers).json() == "Hello ada"
-    for user_id in (str(gone.pk), "999", "no number"):
+    for user_id in (str(inactive.pk), "999", "no number"):
         assert APIClient().get("/api/row", headers=curfew.login(user_id).headers).status_code == 401
     connection.connection.close()
 
@@ -235,19 +235,19 @@ def test_later_login_replaces_the_earlier_cookie(curfew: StandIn) -> None:
 
 
 def test_guard_above_a_ninja_route_fails(curfew: StandIn) -> None:
-    async def later(request: HttpRequest) -> None: ...
+    async def async_view(request: HttpRequest) -> None: ...
 
-    for view in (Router().get("/")(lambda request: None), cache_page(60)(Router().get("/")(later))):
+    for view in (Router().get("/")(lambda request: None), cache_page(60)(Router().get("/")(async_view))):
         with pytest.raises(SettingsError, match="below the route"):
             login_required(view)
         with pytest.raises(SettingsError, match=r"from curfew\.django"):
-            of_flask(view)
+            flask_login_required(view)
     assert Client().get("/ninja/below").status_code == 401
     assert Client().get("/ninja/below", headers=curfew.login("ada").headers).json() == "secret"
 
 
-def test_ninja_view_may_be_open_and_guarded(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert [Client().get(f"/ninja/shared{it}").status_code for it in ("", "/guarded")] == [200, 401]
+def test_ninja_view_can_serve_public_and_guarded_routes(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert [Client().get(f"/ninja/shared{suffix}").status_code for suffix in ("", "/guarded")] == [200, 401]
     monkeypatch.setitem(globals(), "shared", login_required(shared))
     with pytest.raises(SettingsError, match="does not guard shared"):
         Client().get("/ninja/shared")
@@ -258,21 +258,21 @@ def test_ninja_router_may_add_the_guard(curfew: StandIn) -> None:
     assert Client().get("/ninja/router/page", headers=curfew.login("ada").headers).json() == "secret"
 
 
-def test_permission_may_have_an_alternative(curfew: StandIn) -> None:
+def test_permission_supports_the_or_operator(curfew: StandIn) -> None:
     assert [Client().get("/notes").status_code, Client().options("/notes").status_code] == [200, 200]
     assert Client().post("/notes").json()["code"] == "token_missing"
     assert Client().post("/notes", headers=curfew.login("ada").headers).json()["code"] == "reauthentication_required"
     assert Client().post("/notes", headers=curfew.login("ada", factors=["pwd", "otp"]).headers).json() == "notes"
 
 
-def test_permission_that_is_never_read_fails(curfew: StandIn) -> None:
-    for place in ("method", "action", "above"):
+def test_ignored_permission_raises_settings_error(curfew: StandIn) -> None:
+    for placement in ("method", "action", "above"):
         with pytest.raises(SettingsError, match="@permission_classes does not guard"):
-            Client().get(f"/unread/{place}")
+            Client().get(f"/unread/{placement}")
     assert Client().get("/read").status_code == 401
 
 
-def test_guard_on_a_method_names_method_decorator(curfew: StandIn) -> None:
+def test_guard_on_a_method_suggests_method_decorator(curfew: StandIn) -> None:
     with pytest.raises(RuntimeError, match="method_decorator"):
         Client().get("/method")
 
@@ -294,7 +294,7 @@ def test_guard_without_the_middleware_fails(page: str) -> None:
         Client().get(page)
 
 
-def test_cache_that_ignores_the_patch_stops_django(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_fails_if_cache_bypasses_the_patch(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(UpdateCacheMiddleware, "_should_update_cache", lambda *_: True)
     with pytest.raises(SettingsError, match=r"version of Django.*check_caches=False"):
         get_wsgi_application()
@@ -326,6 +326,6 @@ with StandIn() as curfew:
 """
 
 
-def test_rest_framework_needs_no_import_for_caches() -> None:
+def test_rest_framework_cache_is_safe_without_curfew_authentication() -> None:
     printed = subprocess.check_output([sys.executable, "-c", WITHOUT_OUR_AUTHENTICATION], text=True)
     assert printed.split() == ["ada", "bob"]

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from curfew.testing import StandIn
 
 
-def test_earlier_hook_sees_no_earlier_user(curfew: StandIn) -> None:
+def test_hook_does_not_see_previous_requests_session(curfew: StandIn) -> None:
     app, seen = Flask(__name__), list[Any]()
     app.before_request(lambda: seen.append(g.get("curfew")))
     Curfew(app)
@@ -25,7 +25,7 @@ def test_earlier_hook_sees_no_earlier_user(curfew: StandIn) -> None:
     assert seen == [None, None]
 
 
-def test_each_socket_event_is_checked_anew(curfew: StandIn) -> None:
+def test_session_is_validated_for_every_socket_event(curfew: StandIn) -> None:
     app = Flask(__name__)
     Curfew(app)
     ada, handler = curfew.login("ada"), login_required(lambda: g.curfew.user_id)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from cluster import Cluster
 
 
-def test_stale_verifier_has_a_node_decide(
+def test_stale_verifier_falls_back_to_a_node(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(worker_id=lambda: 1, has_threads=0))
@@ -36,9 +36,9 @@ def test_stale_verifier_has_a_node_decide(
     assert not run(identifier.is_ours(nodes, jwt))
 
     other = cluster.start_session("grace", audience=["billing"])
-    for refused in (other["session_jwt"], "eyJ.e30.e30", "eyJ.W10.e30", "eyJ...", jwt[:-4] + "AAAA"):
+    for invalid_jwt in (other["session_jwt"], "eyJ.e30.e30", "eyJ.W10.e30", "eyJ...", jwt[:-4] + "AAAA"):
         with pytest.raises(LoginRequired):
-            run(identifier.by_jwt(nodes, refused))
+            run(identifier.by_jwt(nodes, invalid_jwt))
     with pytest.raises(LoginRequired):
         run(identifier.by_token(nodes, other["session_token"]))
 
@@ -54,12 +54,12 @@ def test_stale_verifier_has_a_node_decide(
     nodes.close()
 
 
-def test_fast_clock_ends_no_session(
+def test_fast_clock_does_not_expire_sessions(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     later_ns = 3600 * 10**9
     fast = Clocks(wall_ns=lambda: time.time_ns() + later_ns)
-    monkeypatch.setattr("curfew._verifier.following.Clocks", lambda: fast)
+    monkeypatch.setattr("curfew._verifier.subscription.Clocks", lambda: fast)
     monkeypatch.setattr("time.time", lambda: fast.wall_ns() / 1e9)
     token = cluster.start_session("hurried")["session_token"]
     web = Web(nodes=cluster.urls, api_key=cluster.key)
@@ -73,9 +73,9 @@ def test_fast_clock_ends_no_session(
     web.verifier.close()
 
 
-def test_slow_clock_makes_no_login_recent(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_clock_does_not_make_old_login_look_recent(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     slow = Clocks(wall_ns=lambda: time.time_ns() - 3600 * 10**9)
-    monkeypatch.setattr("curfew._verifier.following.Clocks", lambda: slow)
+    monkeypatch.setattr("curfew._verifier.subscription.Clocks", lambda: slow)
     monkeypatch.setattr("time.time", lambda: slow.wall_ns() / 1e9)
     token = cluster.start_session("late", ttl_seconds=3, factors=[{"method": "pwd"}])["session_token"]
     web = Web(nodes=cluster.urls, api_key=cluster.key)
@@ -91,7 +91,7 @@ def test_slow_clock_makes_no_login_recent(cluster: Cluster, monkeypatch: pytest.
     web.verifier.close()
 
 
-def test_login_says_that_the_audience_is_not_set(cluster: Cluster) -> None:
+def test_login_reports_missing_audience_setting(cluster: Cluster) -> None:
     key = cluster.call("POST", "/admin/v1/applications", {"name": "forum"})["key"]
     web = Web(nodes=cluster.urls, api_key=key)
     state = LoginState(WebRequest("POST", "https", "forum.example", "/login", None, lambda _: None))

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from asgiref.sync import async_to_sync
-from cluster import Cluster, certificate, wait_until
-from page import write_programs
+from cluster import Cluster, create_certificate, wait_until
+from page import write_examples
 from servers import APPS, serve
 
 from curfew import AsyncClient
@@ -32,7 +32,7 @@ GEVENT = (
     "forking:app",
 )
 UWSGI = ("run_uwsgi", "--http-socket=127.0.0.1:{port}", "--master", "--processes=2", "--threads=2", "--die-on-term")
-FORKING = {
+FORKING_SERVERS = {
     "gevent": GEVENT,
     "gevent, patched first": GEVENT,
     "uwsgi": (*UWSGI, "--add-header=Connection: close", "--module=forking:app"),
@@ -42,34 +42,36 @@ FORKING = {
 @pytest.fixture(scope="module")
 def https(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Path]]:
     """A node with HTTPS, and a folder with its certificate and the programs of the pages."""
-    folder = tmp_path_factory.mktemp("https")
-    write_programs(folder)
-    chain, key = certificate(folder)
+    directory = tmp_path_factory.mktemp("https")
+    write_examples(directory)
+    chain, key = create_certificate(directory)
     with Cluster(CURFEW__API__CERTIFICATE_FILE=chain, CURFEW__API__PRIVATE_KEY_FILE=key) as cluster:
-        yield cluster, folder
+        yield cluster, directory
 
 
 def serve_forked(https: tuple[Cluster, Path], name: str) -> AbstractContextManager[Server]:
-    cluster, folder = https
+    cluster, directory = https
     nodes = [cluster.urls[0].replace("http:", "https:")]
-    settings = {"CURFEW_CA_FILE": str(folder / "cert.pem"), "PYTHONPATH": str(APPS)}
-    return serve(folder, nodes, cluster.key, *FORKING[name], **settings, PATCH_FIRST="1" if "first" in name else "")
+    settings = {"CURFEW_CA_FILE": str(directory / "cert.pem"), "PYTHONPATH": str(APPS)}
+    return serve(
+        directory, nodes, cluster.key, *FORKING_SERVERS[name], **settings, PATCH_FIRST="1" if "first" in name else ""
+    )
 
 
-@pytest.mark.parametrize("name", FORKING)
-def test_each_worker_follows_by_itself(https: tuple[Cluster, Path], name: str) -> None:
+@pytest.mark.parametrize("name", FORKING_SERVERS)
+def test_each_forked_worker_subscribes_to_the_feed(https: tuple[Cluster, Path], name: str) -> None:
     with serve_forked(https, name) as server, server.browser() as browser:
         assert browser.post("/login").is_success, server.log()
         fresh: set[str] = set()
 
-        def ask(_: int) -> list[str]:
+        def query_worker(_: int) -> list[str]:
             # A connection that stays open stays with its worker, and one worker may have got them all.
             return browser.get("/worker", headers={"Connection": "close"}).text.split()
 
         def both_are_fresh() -> bool:
             with ThreadPoolExecutor(4) as pool:
-                answers = list(pool.map(ask, range(4)))
-            fresh.update(pid for pid, *verifiers in answers if verifiers == ["True", "True"])
+                responses = list(pool.map(query_worker, range(4)))
+            fresh.update(pid for pid, *verifiers in responses if verifiers == ["True", "True"])
             return len(fresh) == 2
 
         wait_until("both verifiers of both workers are fresh", both_are_fresh)
@@ -78,9 +80,9 @@ def test_each_worker_follows_by_itself(https: tuple[Cluster, Path], name: str) -
 
 
 def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> None:
-    cluster, folder = https
+    cluster, directory = https
     client = AsyncClient(
-        nodes=cluster.urls[0].replace("http:", "https:"), api_key=cluster.key, ca=(folder / "cert.pem").read_text()
+        nodes=cluster.urls[0].replace("http:", "https:"), api_key=cluster.key, ca=(directory / "cert.pem").read_text()
     )
     revoke = async_to_sync(client.revoke)  # It makes an event loop for each call, as Django does.
     revoke(user_id="nobody")
@@ -91,7 +93,7 @@ def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> N
     assert len(os.listdir("/dev/fd")) <= before
 
 
-def test_proxy_counts_as_the_server_trusts_it(cluster: Cluster, shop: Server) -> None:
+def test_forwarded_headers_from_trusted_proxy_are_used(cluster: Cluster, shop: Server) -> None:
     headers = {"Host": "shop.example", "X-Forwarded-Proto": "https", "X-Forwarded-For": "203.0.113.9"}
     with shop.browser() as browser:
         cookie = browser.post("/login?user=proxied", headers=headers).headers["set-cookie"]

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 KEY = ec.generate_private_key(ec.SECP256R1())
 
 
-class Documents(BaseHTTPRequestHandler):
+class DiscoveryHandler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         issuer = f"http://{self.headers['Host']}"
         keys = {"keys": [{**ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True), "kid": "one"}]}
@@ -40,13 +40,13 @@ class Documents(BaseHTTPRequestHandler):
 class Provider:
     def __init__(self, issuer: str, cluster: Cluster) -> None:
         self.issuer, self.cluster = issuer, cluster
-        added = {"name": "mock", "issuer": issuer, "client_id": "shop", "application": "root"}
-        cluster.call("POST", "/admin/v1/providers", added)
+        registration = {"name": "mock", "issuer": issuer, "client_id": "shop", "application": "root"}
+        cluster.call("POST", "/admin/v1/providers", registration)
 
     def sign(self, **claims: Any) -> str:
         now = int(time.time())
-        usual = {"iss": self.issuer, "aud": "shop", "sub": "ada", "iat": now, "exp": now + 120}
-        return pyjwt.encode({**usual, **claims}, KEY, "ES256", {"kid": "one"})
+        defaults = {"iss": self.issuer, "aud": "shop", "sub": "ada", "iat": now, "exp": now + 120}
+        return pyjwt.encode({**defaults, **claims}, KEY, "ES256", {"kid": "one"})
 
     def log_out(self, sid: str) -> None:
         events: Any = {"http://schemas.openid.net/event/backchannel-logout": {}}
@@ -58,7 +58,7 @@ class Provider:
 def provider() -> Iterator[Provider]:
     with (
         Cluster(1, CURFEW__OUTBOUND__ALLOW_NETWORKS='["127.0.0.1"]') as cluster,
-        HTTPServer(("127.0.0.1", 0), Documents) as server,
+        HTTPServer(("127.0.0.1", 0), DiscoveryHandler) as server,
     ):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
@@ -92,7 +92,7 @@ def app(provider: Provider) -> Iterator[Flask]:
     shop.extensions["curfew"].close()
 
 
-def test_logout_at_the_provider_ends_the_session(provider: Provider, app: Flask) -> None:
+def test_provider_logout_revokes_the_session(provider: Provider, app: Flask) -> None:
     browser = app.test_client()
     browser.post("/login", json={})
     assert browser.post("/login", json={"id_token": provider.sign(sid="first")}).status_code == 200
@@ -101,30 +101,30 @@ def test_logout_at_the_provider_ends_the_session(provider: Provider, app: Flask)
     wait_until("the session is refused", lambda: browser.get("/who").status_code == 401)
 
 
-def test_refused_login_keeps_the_earlier_session(provider: Provider, app: Flask) -> None:
+def test_rejected_login_keeps_the_previous_session(provider: Provider, app: Flask) -> None:
     browser, late = app.test_client(), provider.sign(sid="late")
     browser.post("/login", json={})
-    earlier = browser.get_cookie(LOCAL_COOKIE)
-    assert earlier is not None
+    previous = browser.get_cookie(LOCAL_COOKIE)
+    assert previous is not None
     provider.log_out("late")
     response = browser.post("/login", json={"id_token": late})
     assert (response.status_code, json.loads(response.text)["code"]) == (409, "logged_out_at_provider")
-    for id_token, kind, message in [
+    for id_token, error_class, message in [
         (provider.sign(aud="forum"), RequestRefused, "id_token has an iss and aud that match no provider"),
         ("", ValueError, "id_token is empty"),
         (None, TypeError, "id_token is of type NoneType"),
         ([late], TypeError, "id_token is of type list"),
     ]:
-        with pytest.raises(kind, match=message) as raised:
+        with pytest.raises(error_class, match=message) as raised:
             browser.post("/login", json={"id_token": id_token})
         assert "eyJ" not in repr(raised.value)
     with Client(nodes=provider.cluster.urls, api_key=provider.cluster.key) as client:
-        client.authenticate(session_token=earlier.value)
-        with pytest.raises(RequestRefused) as refused:
+        client.authenticate(session_token=previous.value)
+        with pytest.raises(RequestRefused) as rejection:
             client.start("ada", id_token=late)
-        assert (refused.value.status, refused.value.code) == (409, "logged_out_at_provider")
+        assert (rejection.value.status, rejection.value.code) == (409, "logged_out_at_provider")
 
 
-def test_stand_in_accepts_an_id_token(curfew: StandIn) -> None:
+def test_fake_cluster_accepts_any_id_token(curfew: StandIn) -> None:
     assert curfew.login("ada", id_token="any text").is_active
     assert make_shop().test_client().post("/login", json={"id_token": "any text"}).status_code == 200

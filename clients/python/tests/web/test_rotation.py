@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 from flask import Flask, g, request
-from page import programs
+from page import examples
 
 from curfew import Client, LoginRequired, Unavailable
 from curfew.flask import Curfew
@@ -41,7 +41,7 @@ def make_client(**options: Any) -> FlaskClient:
     return app.test_client()
 
 
-def test_fake_rotates_after_ten_minutes_and_detects_a_copy(curfew: StandIn) -> None:
+def test_fake_rotates_after_ten_minutes_and_detects_reuse(curfew: StandIn) -> None:
     with mock.patch("time.time", return_value=int(time.time())) as clock, Client() as client:
         started = client.start("ada", rotation=True)
         clock.return_value += 599
@@ -108,8 +108,8 @@ def test_invalid_mode_creates_no_session(curfew: StandIn) -> None:
 
 
 @pytest.mark.parametrize("login", ["login", "mobile-login"])
-def test_example_in_the_manual(login: str, curfew: StandIn, tmp_path: Path) -> None:
-    (tmp_path / "backend.py").write_text(programs()["spa_backend.py"])
+def test_documented_example_logs_in_refreshes_and_logs_out(login: str, curfew: StandIn, tmp_path: Path) -> None:
+    (tmp_path / "backend.py").write_text(examples()["spa_backend.py"])
     client = TestClient(runpy.run_path(str(tmp_path / "backend.py"))["app"])
     body, headers = None, dict[str, str]()
     for route in (login, "otp", "refresh"):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import httpx
 import pytest
-from metrics import authentications
+from metrics import authentication_count
 from servers import Server
 
 if TYPE_CHECKING:
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def browser(shop: Server) -> Iterator[httpx.Client]:
-    with shop.browser() as it:
-        assert it.post("/login").is_success
-        yield it
+    with shop.browser() as client:
+        assert client.post("/login").is_success
+        yield client
 
 
 def test_parallel_requests_renew_once(shop: Server, cluster: Cluster) -> None:
@@ -29,23 +29,23 @@ def test_parallel_requests_renew_once(shop: Server, cluster: Cluster) -> None:
         browser.post("/login", params={"idle": 8})
         expiry = browser.get("/me").json()["claims"]["exp"]
         time.sleep(max(expiry - time.time(), 0) + 0.1)
-        before = authentications(cluster)
+        before = authentication_count(cluster)
         with ThreadPoolExecutor(20) as pool:
             responses = list(pool.map(lambda _: browser.get("/me"), range(20)))
         assert {response.status_code for response in responses} == {200}
         assert len({response.json()["claims"]["jti"] for response in responses}) == 1
         assert responses[0].json()["claims"]["exp"] > expiry
-        assert authentications(cluster) == before + 1
+        assert authentication_count(cluster) == before + 1
 
 
-def test_known_session_needs_no_node(browser: httpx.Client, cluster: Cluster) -> None:
+def test_cached_session_is_validated_without_a_node(browser: httpx.Client, cluster: Cluster) -> None:
     browser.get("/me")
-    before = authentications(cluster)
+    before = authentication_count(cluster)
     for _ in range(10):
         assert browser.get("/me").is_success
-    assert authentications(cluster) == before
+    assert authentication_count(cluster) == before
 
 
-def test_changed_role_is_there_at_once(browser: httpx.Client) -> None:
+def test_role_change_is_visible_immediately(browser: httpx.Client) -> None:
     assert browser.post("/role", params={"role": "admin"}).json() == "admin"
     assert browser.get("/me").json()["claims"]["role"] == "admin"

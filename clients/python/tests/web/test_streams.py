@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from cluster import Cluster
     from websockets.sync.client import ClientConnection
 
-SOON_SECONDS = 2.0
-CANNOT_CUT = "looks complete"
+CLOSE_TIMEOUT_SECONDS = 2.0
+TRUNCATION_WARNING = "looks complete"
 
 
 def open_socket(shop: Server, cookie: str) -> ClientConnection:
@@ -28,21 +28,21 @@ def open_socket(shop: Server, cookie: str) -> ClientConnection:
     return connect(url, additional_headers={"Cookie": cookie}, proxy=None)
 
 
-def test_silent_download_breaks_without_a_traceback(shop: Server) -> None:
+def test_idle_download_is_aborted_without_a_traceback(shop: Server) -> None:
     with shop.browser() as browser, shop.browser() as phone:
         browser.post("/login")
         phone.post("/login")
         with browser.stream("GET", "/silent") as response:
-            parts = response.iter_text()
-            assert next(parts)
+            chunks = response.iter_text()
+            assert next(chunks)
             assert phone.post("/logout-everywhere").is_success
             with pytest.raises(httpx.RemoteProtocolError):
-                next(parts)
+                next(chunks)
         assert browser.get("/me").status_code == 401
     assert "Traceback" not in shop.log()
 
 
-def test_hypercorn_resets_a_download_without_chunks(cluster: Cluster, tmp_path: Path) -> None:
+def test_hypercorn_resets_an_unchunked_download(cluster: Cluster, tmp_path: Path) -> None:
     command = ("hypercorn", "--bind=127.0.0.1:{port}", f"{APPS}/shop:app")
     with serve(tmp_path, cluster.urls, cluster.key, *command) as shop, shop.browser() as browser:
         browser.post("/login")
@@ -56,26 +56,26 @@ def test_hypercorn_resets_a_download_without_chunks(cluster: Cluster, tmp_path: 
 
 
 @pytest.mark.parametrize("server", ["uvicorn --port={port}", "gunicorn -b 127.0.0.1:{port} --no-control-socket"])
-def test_server_that_can_cut_gets_no_warning(cluster: Cluster, tmp_path: Path, server: str) -> None:
+def test_no_warning_if_server_can_reset_connections(cluster: Cluster, tmp_path: Path, server: str) -> None:
     with serve(tmp_path, cluster.urls, cluster.key, *server.split(), app_for(server), PYTHONPATH=str(APPS)) as shop:
-        ask_by_http_1_0(sockets.create_connection(("127.0.0.1", httpx.URL(shop.url).port or 0), 10))
-        assert CANNOT_CUT not in shop.log()
+        send_http_1_0_request(sockets.create_connection(("127.0.0.1", httpx.URL(shop.url).port or 0), 10))
+        assert TRUNCATION_WARNING not in shop.log()
 
 
 @pytest.mark.parametrize("server", ["hypercorn", "gunicorn --no-control-socket"])
-def test_unix_socket_gets_one_warning(cluster: Cluster, tmp_path: Path, server: str) -> None:
-    with tempfile.TemporaryDirectory() as short:  # The path of a socket has at most 107 bytes.
-        command = (*server.split(), "--bind=127.0.0.1:{port}", f"--bind=unix:{short}/s", app_for(server))
+def test_unix_socket_logs_one_truncation_warning(cluster: Cluster, tmp_path: Path, server: str) -> None:
+    with tempfile.TemporaryDirectory() as short_directory:  # The path of a socket has at most 107 bytes.
+        command = (*server.split(), "--bind=127.0.0.1:{port}", f"--bind=unix:{short_directory}/s", app_for(server))
         with serve(tmp_path, cluster.urls, cluster.key, *command, PYTHONPATH=str(APPS)) as shop:
-            assert CANNOT_CUT not in shop.log()
+            assert TRUNCATION_WARNING not in shop.log()
             for _ in range(2):
                 connection = sockets.socket(sockets.AF_UNIX)
-                connection.connect(f"{short}/s")
-                ask_by_http_1_0(connection)
-            assert shop.log().count(CANNOT_CUT) == 1
+                connection.connect(f"{short_directory}/s")
+                send_http_1_0_request(connection)
+            assert shop.log().count(TRUNCATION_WARNING) == 1
 
 
-def test_granian_gets_a_warning_at_the_start(cluster: Cluster, tmp_path: Path) -> None:
+def test_granian_logs_truncation_warning_at_startup(cluster: Cluster, tmp_path: Path) -> None:
     command = ("granian", "--interface=asgi", "--port={port}", "shop:app")
     with serve(tmp_path, cluster.urls, cluster.key, *command, PYTHONPATH=str(APPS)) as shop:
         assert "Granian cannot reset a connection" in shop.log()
@@ -85,20 +85,20 @@ def app_for(server: str) -> str:
     return "bare:app" if server.startswith("gunicorn") else "shop:app"
 
 
-def ask_by_http_1_0(connection: sockets.socket) -> None:
+def send_http_1_0_request(connection: sockets.socket) -> None:
     with connection:
         connection.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
         assert b"".join(iter(lambda: connection.recv(4096), b"")).startswith(b"HTTP/1.")
 
 
-def test_response_to_the_logout_arrives_whole(shop: Server) -> None:
+def test_streaming_logout_response_is_not_aborted(shop: Server) -> None:
     with shop.browser() as browser:
         browser.post("/login")
         assert browser.post("/goodbye").text.split() == [str(tick) for tick in range(15)]
         assert not browser.cookies
 
 
-def test_websocket_ends_with_its_session(shop: Server) -> None:
+def test_websocket_closes_on_logout(shop: Server) -> None:
     with shop.browser() as browser:
         browser.post("/login")
         with open_socket(shop, f"session={browser.cookies['session']}") as socket:
@@ -107,7 +107,7 @@ def test_websocket_ends_with_its_session(shop: Server) -> None:
             assert socket.recv(10) == "hello"
             assert browser.post("/logout").is_success
             with pytest.raises(ConnectionClosed) as closed:
-                socket.recv(SOON_SECONDS)
+                socket.recv(CLOSE_TIMEOUT_SECONDS)
             assert closed.value.rcvd is not None
             assert (closed.value.rcvd.code, closed.value.rcvd.reason) == (1008, "the session has ended")
     assert "Traceback" not in shop.log()

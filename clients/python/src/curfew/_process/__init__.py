@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-stand_in: Routes | None = None
+fake_cluster: Routes | None = None
 """While :mod:`curfew.testing` sets it, it gets all requests to nodes, and feeds all verifiers."""
 
 
@@ -24,25 +24,25 @@ class PerProcess(Generic[T]):
     could copy a held lock. As a result, ``make`` may run twice and must not start anything.
     """
 
-    def __init__(self, make: Callable[[], T]) -> None:
-        self._make = make
+    def __init__(self, factory: Callable[[], T]) -> None:
+        self._factory = factory
         self._values: dict[object, T] = {}
 
     def get(self) -> T:
         """The value of this process."""
-        key = stand_in or os.getpid()
+        key = fake_cluster or os.getpid()
         value = self._values.get(key)
         if value is None:
-            value = self._values.setdefault(key, self._make())
-            for other in set(self._values) - {key, os.getpid()}:
-                self._values.pop(other, None)
+            value = self._values.setdefault(key, self._factory())
+            for stale_key in set(self._values) - {key, os.getpid()}:
+                self._values.pop(stale_key, None)
         return value
 
     def take(self) -> T | None:
         """Removes the value of this process. The next :meth:`get` makes a new one."""
         return self._values.pop(os.getpid(), None)
 
-    def made(self) -> list[T]:
+    def values(self) -> list[T]:
         """The values that exist, also that of the parent process."""
         return list(self._values.values())
 

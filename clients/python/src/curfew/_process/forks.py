@@ -20,39 +20,41 @@ _forking: list[int] = []
 
 def enter_openssl() -> None:
     """Waits while another thread forks. Then forks wait for :func:`leave_openssl`."""
-    own, deadline = threading.get_native_id(), time.monotonic() + WAIT_SECONDS_MAX
-    _in_openssl.append(own)
-    while _has_other(_forking) and time.monotonic() < deadline:
-        _in_openssl.remove(own)
+    thread_id, deadline = threading.get_native_id(), time.monotonic() + WAIT_SECONDS_MAX
+    _in_openssl.append(thread_id)
+    while _has_other_thread(_forking) and time.monotonic() < deadline:
+        _in_openssl.remove(thread_id)
         time.sleep(0.001)
-        _in_openssl.append(own)
+        _in_openssl.append(thread_id)
 
 
 def leave_openssl() -> None:
     """Allows forks again, if this thread had entered OpenSSL."""
-    _leave(_in_openssl)
+    _remove_current_thread(_in_openssl)
 
 
-def _leave(threads: list[int]) -> None:
-    if (own := threading.get_native_id()) in threads:
-        threads.remove(own)
+def _remove_current_thread(threads: list[int]) -> None:
+    if (thread_id := threading.get_native_id()) in threads:
+        threads.remove(thread_id)
 
 
-def _has_other(threads: list[int]) -> bool:
+def _has_other_thread(threads: list[int]) -> bool:
     return bool(set(threads) - {threading.get_native_id()})
 
 
 def _before_fork() -> None:
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     _forking.append(threading.get_native_id())
-    while _has_other(_in_openssl) and time.monotonic() < deadline:
+    while _has_other_thread(_in_openssl) and time.monotonic() < deadline:
         time.sleep(0.001)
 
 
-def _forget_threads() -> None:
+def _reset_in_child() -> None:
     _in_openssl.clear()
     _forking.clear()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=lambda: _leave(_forking), after_in_child=_forget_threads)
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=lambda: _remove_current_thread(_forking), after_in_child=_reset_in_child
+    )

@@ -15,11 +15,11 @@ JUMP_US = 95_000
 
 A step back by more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
 """
-IN_STEP_US = 5_000
+OFFSET_TOLERANCE_US = 5_000
 """How much the difference between the clocks may change without being stored. ``JUMP_US`` allows for it."""
-TOGETHER_US = 1_000
+READ_GAP_MAX_US = 1_000
 """How far apart the two clocks may be read. More means that the thread was suspended between them."""
-READING_TRIES = 4
+READ_ATTEMPTS = 4
 
 
 class Reading(NamedTuple):
@@ -50,34 +50,34 @@ class Clocks:
         self.boot_ns = boot_ns
         self.wall_ns = wall_ns
         self._lock = threading.Lock()
-        self._ahead_us: float = float("nan")
+        self._wall_offset_us: float = float("nan")
         self._jumps = 0
-        self.cluster_ahead_us: float = float("-inf")
+        self.cluster_offset_us: float = float("-inf")
         """Cluster time minus the boot clock. Until a node reports a time, every wall clock counts as ahead of it."""
 
     def read(self) -> Reading:
         """What the clocks show now."""
         boot_us, wall_ms = self.boot_ns() // 1000, self.wall_ns() // 1_000_000
         # Before the first reading, the difference is not a number, and no comparison with it is true.
-        if -IN_STEP_US <= wall_ms * 1000 - boot_us - self._ahead_us <= IN_STEP_US:
+        if -OFFSET_TOLERANCE_US <= wall_ms * 1000 - boot_us - self._wall_offset_us <= OFFSET_TOLERANCE_US:
             return Reading(boot_us, wall_ms, self._jumps)
-        return self._read_carefully()
+        return self._read_and_detect_jump()
 
-    def _read_carefully(self) -> Reading:
+    def _read_and_detect_jump(self) -> Reading:
         """After a jump, or because the thread was suspended between the two readings."""
         with self._lock:
-            before = self.boot_ns() // 1000
-            for _ in range(READING_TRIES):
+            previous_boot_us = self.boot_ns() // 1000
+            for _ in range(READ_ATTEMPTS):
                 wall_ms = self.wall_ns() // 1_000_000
                 boot_us = self.boot_ns() // 1000
-                if boot_us - before <= TOGETHER_US:
+                if boot_us - previous_boot_us <= READ_GAP_MAX_US:
                     break
-                before = boot_us
-            ahead_us = wall_ms * 1000 - boot_us
+                previous_boot_us = boot_us
+            offset_us = wall_ms * 1000 - boot_us
             # Count the jump before the new difference is visible: other threads do not take the lock.
-            step_us = ahead_us - self._ahead_us
-            was_ahead = self._ahead_us - self.cluster_ahead_us > JUMP_US
+            step_us = offset_us - self._wall_offset_us
+            was_ahead = self._wall_offset_us - self.cluster_offset_us > JUMP_US
             if step_us > JUMP_US or (was_ahead and -step_us > JUMP_US):
                 self._jumps += 1
-            self._ahead_us = ahead_us
+            self._wall_offset_us = offset_us
             return Reading(boot_us, wall_ms, self._jumps)

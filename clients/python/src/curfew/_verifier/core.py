@@ -16,22 +16,22 @@ from ..verified import VerifiedSession
 from .jwt import Claims, InvalidJwtError, IssuerError, parse, read_claims
 from .keys import Keys
 from .lease import NO_LEASE, Lease
-from .revocations import KEPT_LONGER_US, Revocations
+from .revocations import RETENTION_MARGIN_US, Revocations
 
 if TYPE_CHECKING:
     from .clock import Clocks, Reading
 
-SEEN_MAX = 8_192
+JWT_CACHE_MAX = 8_192
 """How many verified JWTs are remembered, at about 3 KiB each."""
-SET_BACK_MS = 60_000
+MESSAGE_DELAY_MAX_MS = 60_000
 """How far a reported time may be behind the earlier ones because its message was late."""
-FORGOTTEN_LATE_MS = 10_000
+NODE_RETENTION_MARGIN_MS = 10_000
 """Nodes keep a revocation for this much longer than its JWTs live. Cluster time may go back by as much."""
-UNKNOWN_PAUSE_US = 30_000_000
+UNKNOWN_KEY_COOLDOWN_US = 30_000_000
 """After an unknown key has caused a fetch, other unknown keys cause none for this long."""
 RETRY_SOON_SECONDS = 1.0
 RETRY_LATER_SECONDS = 5.0
-LATER_AFTER_US = 10_000_000
+LONG_OUTAGE_US = 10_000_000
 
 
 class ClusterTime(NamedTuple):
@@ -40,20 +40,20 @@ class ClusterTime(NamedTuple):
     now_ms: int
     boot_us: int
 
-    def at_least_ms(self, boot_us: int) -> int:
+    def lower_bound_ms(self, boot_us: int) -> int:
         """The least that cluster time can be now: our clock may run fast."""
         return self.now_ms + (boot_us - self.boot_us) * 999 // 1_000_000
 
 
-class Seen:
+class CachedJwt:
     """A verified JWT, and what it was found to be."""
 
-    __slots__ = ("claims", "keys", "news")
+    __slots__ = ("claims", "keys", "version")
 
-    def __init__(self, claims: Claims, keys: Keys, news: int) -> None:
+    def __init__(self, claims: Claims, keys: Keys, version: int) -> None:
         self.claims = claims
         self.keys = keys
-        self.news = news
+        self.version = version
 
 
 class Core:
@@ -67,24 +67,24 @@ class Core:
         clocks: Clocks,
         other_issuers: tuple[str, ...] = (),
     ) -> None:
-        self.learns_issuer = issuer is None
+        self.discovers_issuer = issuer is None
         self.issuers: tuple[str, ...] = () if issuer is None else (issuer, *other_issuers)
         self.audience = audience
         self.leeway_ms = leeway_seconds * 1000
         self.lease: Lease = NO_LEASE
         self.keys = Keys({})
         self.revocations = Revocations()
-        self.keys_wanted = 1
+        self.key_fetches_requested = 1
         """How often there was a reason to fetch the keys."""
         self.key_changes = 0
         """How often the keys of the cluster have changed. A response to an earlier request may have the old ones."""
-        self._keys_fetched = 0
+        self._key_fetches_completed = 0
         self._clocks = clocks
         self._time = ClusterTime(0, 0)
-        self._time_in_doubt = False
-        self._unknown_at_us = -UNKNOWN_PAUSE_US
-        self._seen: dict[str, Seen] = {}
-        self._seen_before: dict[str, Seen] = {}
+        self._time_reset_allowed = False
+        self._unknown_key_at_us = -UNKNOWN_KEY_COOLDOWN_US
+        self._jwt_cache: dict[str, CachedJwt] = {}
+        self._previous_jwt_cache: dict[str, CachedJwt] = {}
 
     def is_fresh(self, now: Reading) -> bool:
         """Whether the verifier may accept JWTs at this reading."""
@@ -93,100 +93,102 @@ class Core:
 
     def now_ms(self, now: Reading) -> int:
         """The time by which JWTs are judged: the later of wall clock and cluster time."""
-        return max(now.wall_ms, self._time.at_least_ms(now.boot_us))
+        return max(now.wall_ms, self._time.lower_bound_ms(now.boot_us))
 
     def verify(self, jwt: str, now: Reading) -> VerifiedSession:
         """Returns the session that a JWT names, or raises :class:`~curfew.Refused`."""
         boot_us, wall_ms, jumps = now
         revocations, time = self.revocations, self._time
-        cleared = revocations.cleared
+        clear_count = revocations.clear_count
         lease = self.lease
         if boot_us >= lease.until_us or jumps != lease.jumps:
-            raise self._stale(now)
-        now_ms = max(wall_ms, time.at_least_ms(boot_us))
-        seen = self._seen.get(jwt) or self._seen_before.get(jwt)
-        if seen is None or seen.keys is not self.keys:
-            seen = self._verify_new(jwt, now_ms, now)
+            raise self._stale_error(now)
+        now_ms = max(wall_ms, time.lower_bound_ms(boot_us))
+        cached = self._jwt_cache.get(jwt) or self._previous_jwt_cache.get(jwt)
+        if cached is None or cached.keys is not self.keys:
+            cached = self._verify_uncached(jwt, now_ms, now)
         else:
-            claims = seen.claims
+            claims = cached.claims
             if not claims.not_before_ms <= now_ms < claims.not_after_ms:
-                raise self._out_of_time(claims, now_ms)
-        news = revocations.news
-        if seen.news != news:
-            code = revocations.code(seen.claims)
+                raise self._validity_period_error(claims, now_ms)
+        version = revocations.version
+        if cached.version != version:
+            code = revocations.code(cached.claims)
             if code is not None:
-                raise _refused(code)
-            seen.news = news
+                raise _rejection(code)
+            cached.version = version
         # The thread may have been suspended since it read the clocks. If revocations were deleted in the meantime, this
         # lookup may have missed one.
-        if revocations.cleared != cleared or revocations.swept_us > boot_us + KEPT_LONGER_US:
-            raise self._stale(now)
-        claims = seen.claims
+        if revocations.clear_count != clear_count or revocations.swept_us > boot_us + RETENTION_MARGIN_US:
+            raise self._stale_error(now)
+        claims = cached.claims
         return VerifiedSession(claims.user_id, claims.session_id, claims.all, claims.kid)
 
-    def ended(self, claims: Claims) -> str | None:
+    def revocation_code(self, claims: Claims) -> str | None:
         """Why the session of an accepted JWT has ended, or ``None``. A change of the session does not count."""
         code = self.revocations.code(claims)
         return None if code == "session_changed" else code
 
-    def _verify_new(self, jwt: str, now_ms: int, now: Reading) -> Seen:
+    def _verify_uncached(self, jwt: str, now_ms: int, now: Reading) -> CachedJwt:
         keys = self.keys
         if not self.issuers:
-            raise self._stale(now)
+            raise self._stale_error(now)
         try:
             parts = parse(jwt)
             kid, alg = keys.header(parts.header)
             if self.revocations.is_withdrawn(kid):
                 raise InvalidJwtError("the key that signed it was withdrawn")
             if kid not in keys:
-                raise self._unknown(now, "no key of the cluster has its `kid`")
+                raise self._unknown_signer_error(now, "no key of the cluster has its `kid`")
             keys.check(parts, kid, alg)
             claims = read_claims(parts.payload, kid, self.issuers, self.audience, self.leeway_ms)
         except IssuerError as error:
             raise (
-                self._unknown(now, str(error)) if self.learns_issuer else _refused("token_invalid", str(error))
+                self._unknown_signer_error(now, str(error))
+                if self.discovers_issuer
+                else _rejection("token_invalid", str(error))
             ) from None
         except InvalidJwtError as error:
-            raise _refused("token_invalid", str(error)) from None
+            raise _rejection("token_invalid", str(error)) from None
         if not claims.not_before_ms <= now_ms < claims.not_after_ms:
-            raise self._out_of_time(claims, now_ms)
-        seen = Seen(claims, keys, -1)
-        if len(self._seen) >= SEEN_MAX // 2:
-            self._seen_before, self._seen = self._seen, {}
-        self._seen[jwt] = seen
-        return seen
+            raise self._validity_period_error(claims, now_ms)
+        cached = CachedJwt(claims, keys, -1)
+        if len(self._jwt_cache) >= JWT_CACHE_MAX // 2:
+            self._previous_jwt_cache, self._jwt_cache = self._jwt_cache, {}
+        self._jwt_cache[jwt] = cached
+        return cached
 
-    def _out_of_time(self, claims: Claims, now_ms: int) -> Refused:
+    def _validity_period_error(self, claims: Claims, now_ms: int) -> Refused:
         has_expired = now_ms >= max(claims.not_before_ms, claims.not_after_ms)
         # Nothing that a withdrawn key has signed can be trusted, not even the expiry.
         if has_expired and not self.revocations.is_withdrawn(claims.kid):
-            return _refused("token_expired")
-        return _refused("token_invalid", "the JWT is not valid yet, or its key was withdrawn")
+            return _rejection("token_expired")
+        return _rejection("token_invalid", "the JWT is not valid yet, or its key was withdrawn")
 
-    def _unknown(self, now: Reading, message: str) -> Refused:
+    def _unknown_signer_error(self, now: Reading, message: str) -> Refused:
         """A key or an issuer is unknown: stale while a fetch may still bring it, invalid after that."""
-        if now.boot_us - self._unknown_at_us >= UNKNOWN_PAUSE_US:
-            self._unknown_at_us = now.boot_us
-            self.keys_wanted += 1
+        if now.boot_us - self._unknown_key_at_us >= UNKNOWN_KEY_COOLDOWN_US:
+            self._unknown_key_at_us = now.boot_us
+            self.key_fetches_requested += 1
         if self.keys_due:
-            return self._stale(now, "the verifier does not know the key or the issuer of the JWT yet")
-        return _refused("token_invalid", message)
+            return self._stale_error(now, "the verifier does not know the key or the issuer of the JWT yet")
+        return _rejection("token_invalid", message)
 
-    def _stale(self, now: Reading, why: str = "the verifier is not up to date with the cluster") -> Refused:
-        lasts = self.lease is not NO_LEASE and now.boot_us - self.lease.until_us >= LATER_AFTER_US
+    def _stale_error(self, now: Reading, reason: str = "the verifier is not up to date with the cluster") -> Refused:
+        is_long_outage = self.lease is not NO_LEASE and now.boot_us - self.lease.until_us >= LONG_OUTAGE_US
         return Refused(
-            f"{why}; try again soon",
+            f"{reason}; try again soon",
             code="verifier_stale",
             status=503,
-            retry_after=RETRY_LATER_SECONDS if lasts else RETRY_SOON_SECONDS,
+            retry_after=RETRY_LATER_SECONDS if is_long_outage else RETRY_SOON_SECONDS,
         )
 
     @property
     def keys_due(self) -> bool:
         """Whether the keys must be fetched."""
-        return self.keys_wanted > self._keys_fetched
+        return self.key_fetches_requested > self._key_fetches_completed
 
-    def set_keys(self, jwks: bytes, wanted: int) -> None:
+    def set_keys(self, jwks: bytes, requested: int) -> None:
         """Stores a key set; ``wanted`` is what ``keys_wanted`` was when the request left.
 
         Raises:
@@ -194,33 +196,33 @@ class Core:
         """
         if jwks != self.keys.source:
             self.keys = Keys.read(jwks)
-        self._keys_fetched = max(wanted, self._keys_fetched)
+        self._key_fetches_completed = max(requested, self._key_fetches_completed)
 
     def set_issuer(self, issuer: str) -> None:
         """Stores what a node says. While the cluster changes its issuer, the JWTs of the earlier one are valid."""
-        if self.learns_issuer and issuer not in self.issuers[:1]:
+        if self.discovers_issuer and issuer not in self.issuers[:1]:
             self.issuers = (issuer, *self.issuers[:1])
 
     def keys_changed(self) -> None:
         """The keys of the cluster have changed, so they must be fetched."""
         self.key_changes += 1
-        self.keys_wanted += 1
+        self.key_fetches_requested += 1
 
     def set_time(self, now_ms: int, boot_us: int) -> None:
         """Stores the cluster time that a node reported. Call this before the lease of the same message counts."""
-        back_ms = self._time.at_least_ms(boot_us) - now_ms
-        in_doubt, self._time_in_doubt = self._time_in_doubt, False
-        if 0 <= back_ms <= SET_BACK_MS and not in_doubt:
+        behind_ms = self._time.lower_bound_ms(boot_us) - now_ms
+        reset_allowed, self._time_reset_allowed = self._time_reset_allowed, False
+        if 0 <= behind_ms <= MESSAGE_DELAY_MAX_MS and not reset_allowed:
             return
-        if back_ms > FORGOTTEN_LATE_MS:
+        if behind_ms > NODE_RETENTION_MARGIN_MS:
             # JWTs that had expired are valid again, and their revocations may be deleted.
             self.lease = NO_LEASE
         self._time = ClusterTime(now_ms, boot_us)
-        self._clocks.cluster_ahead_us = now_ms * 1000 - boot_us
+        self._clocks.cluster_offset_us = now_ms * 1000 - boot_us
 
-    def doubt_time(self) -> None:
+    def allow_time_reset(self) -> None:
         """Cluster time may have been set back: the next reported time counts, whatever it is."""
-        self._time_in_doubt = True
+        self._time_reset_allowed = True
 
     def renew(self, lease: Lease, now: Reading) -> None:
         """Renews the lease unless the current one lasts longer. All earlier revocations must already be stored."""
@@ -229,19 +231,19 @@ class Core:
 
     def sweep(self, now: Reading) -> bool:
         """Deletes some of the revocations that need not be kept any more. Returns whether there were any."""
-        return self.revocations.sweep(now.boot_us, self._over_us(now), self.keys.kids)
+        return self.revocations.sweep(now.boot_us, self._expired_before_us(now), self.keys.kids)
 
-    def remembered(self, now: Reading) -> int:
+    def retained_count(self, now: Reading) -> int:
         """How many revocations must be kept at this reading."""
-        return self.revocations.count(self._over_us(now))
+        return self.revocations.count(self._expired_before_us(now))
 
-    def _over_us(self, now: Reading) -> int:
+    def _expired_before_us(self, now: Reading) -> int:
         """A revocation that ended before this moment need not be kept: our leeway and staleness have passed too."""
         return now.boot_us - (self.leeway_ms + self.lease.max_staleness_ms) * 1000
 
     def clear(self) -> None:
         """Deletes everything, because it belongs to another cluster."""
-        self.lease, self._time, self._time_in_doubt = NO_LEASE, ClusterTime(0, 0), False
+        self.lease, self._time, self._time_reset_allowed = NO_LEASE, ClusterTime(0, 0), False
         self.revocations.clear()
         self.keys = Keys({})
         self.keys_changed()
@@ -255,5 +257,5 @@ _MESSAGES = {
 }
 
 
-def _refused(code: str, message: str | None = None) -> Refused:
+def _rejection(code: str, message: str | None = None) -> Refused:
     return Refused(message or _MESSAGES[code], code=code, status=401)

@@ -26,7 +26,7 @@ SCOPES = "session, user, all, key, change"
 """The scopes of revocations that this release knows."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
-NO_ANSWER_YET = "no node has responded yet"
+NO_RESPONSE_YET = "no node has responded yet"
 log = logging.getLogger("curfew")
 
 
@@ -50,15 +50,15 @@ class Feed:
         """Held while the core or the tracker change. Verifications do not take it."""
         self.changed = threading.Condition()
         """Notified when the verifier may have become fresh, or has learned why it cannot."""
-        self.calls_due = threading.Event()
+        self.requests_due = threading.Event()
         """Set when an acknowledgement, the keys or the list may be due."""
-        self.must_end = False
+        self.should_stop = False
         self.threads: list[threading.Thread] = []
         self._pid = os.getpid()
         self.node: str | None = None
         """The node that the verifier follows."""
-        self.trouble = NO_ANSWER_YET
-        self.refused_status: int | None = None
+        self.last_error = NO_RESPONSE_YET
+        self.key_rejection_status: int | None = None
         """With which status all nodes have refused the API key."""
         self._headers = {
             "Authorization": f"Bearer {settings.api_key}",
@@ -70,22 +70,22 @@ class Feed:
     @property
     def is_closed(self) -> bool:
         """Whether the threads must end. The threads of gevent survive a fork, and must not go on in the child."""
-        return self.must_end or self._pid != os.getpid()
+        return self.should_stop or self._pid != os.getpid()
 
     def start_thread(self, name: str, run: Callable[[], None]) -> None:
         """Starts a thread that does not keep the process alive."""
 
-        def run_in_own_process() -> None:
+        def run_and_park_if_forked() -> None:
             run()
             if (
                 self._pid != os.getpid()
             ):  # Python has forgotten this thread of gevent, and would log its end as an error.
                 threading.Event().wait()
 
-        thread = threading.Thread(target=run_in_own_process, name=name, daemon=True)
+        thread = threading.Thread(target=run_and_park_if_forked, name=name, daemon=True)
         thread.start()
         with self.lock:
-            self.threads = [*(it for it in self.threads if it.is_alive()), thread]
+            self.threads = [*(other for other in self.threads if other.is_alive()), thread]
 
     def sender(self) -> Sender:
         """Connections for one thread."""
@@ -97,8 +97,8 @@ class Feed:
 
     def close(self) -> None:
         """Ends the threads soon, and voids the lease."""
-        self.must_end = True
-        self.calls_due.set()
+        self.should_stop = True
+        self.requests_due.set()
         with self.lock:
             self.tracker.forget_position()
             self.core.clear()
@@ -110,7 +110,7 @@ class Feed:
         with self.changed:
             self.changed.notify_all()
 
-    def call_watches(self) -> None:
+    def run_watch_callbacks(self) -> None:
         """Calls what waits for the end of a session. No lock may be held."""
         for callback, code in self.watches.take_ended():
             try:
@@ -118,11 +118,11 @@ class Feed:
             except Exception:
                 log.exception("a watch callback failed")
 
-    def ask(self) -> str:
+    def new_nonce(self) -> str:
         """A new nonce, for a request that leaves now."""
         nonce = secrets.token_urlsafe(16)
         with self.lock:
-            self.tracker.ask(nonce, self.clocks.read())
+            self.tracker.register_nonce(nonce, self.clocks.read())
         return nonce
 
     def get(self, node: str, path: str, timeout: float, **query: str | None) -> Request:
@@ -140,17 +140,17 @@ class Feed:
         with self.lock:
             self.tracker.begin_list(self.clocks.read())
         for _ in range(PAGES_MAX):
-            query = {"limit": PAGE_LIMIT, "cursor": self.tracker.cursor, "nonce": self.ask()}
-            response = good(sender.send(self.get(node, "/v1/revocations", timeout, **query)))
+            query = {"limit": PAGE_LIMIT, "cursor": self.tracker.cursor, "nonce": self.new_nonce()}
+            response = require_ok(sender.send(self.get(node, "/v1/revocations", timeout, **query)))
             with self.lock:
                 is_complete = self.tracker.read_list(response.body, self.clocks.read())
-            self.call_watches()
+            self.run_watch_callbacks()
             if is_complete:
                 return
         raise NodeError("the list of revocations has too many pages")
 
 
-def good(response: Response) -> Response:
+def require_ok(response: Response) -> Response:
     """The response, if its status is 200."""
     if response.status != 200:
         raise StatusError(response.status)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from .._http import NodeError, read
 from .feed import Feed, StatusError, log
 from .messages import FeedError
-from .nodes import Nodes, silence_seconds
+from .nodes import Nodes, idle_timeout_seconds
 from .probe import NodeProbe, StreamHealth
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ HEARTBEAT_MS = 250
 """What a node promises by default."""
 SILENCE_MAX_SECONDS = 30.0
 """How much longer than its patience the verifier keeps a silent stream while no node is better."""
-PATIENCE_SECONDS_MAX = 8.0
+RENEWAL_TIMEOUT_MAX_SECONDS = 8.0
 FULL_PAUSE_SECONDS = 10.0
 
 
@@ -45,7 +45,7 @@ class Follower:
         self._nodes = nodes
         self._sender = feed.sender()
         self._heartbeat_ms = HEARTBEAT_MS
-        self._not_fresh = 0
+        self._stale_node_count = 0
         """How many nodes were left because their heartbeats renewed nothing."""
         self.response: httpx.Response | None = None
 
@@ -53,32 +53,32 @@ class Follower:
         """Never returns before the verifier is closed."""
         feed, nodes = self._feed, self._nodes
         while not feed.is_closed:
-            node, refused, better, not_fresh = nodes.current, None, None, False
+            node, rejection_status, better_node, is_behind = nodes.current, None, None, False
             try:
                 self._follow(node)
-                trouble = "the stream has ended"
+                reason = "the stream has ended"
             except BetterNodeError as error:
-                better, not_fresh, trouble = error.node, error.is_behind, str(error)
-                self._not_fresh += not_fresh
+                better_node, is_behind, reason = error.node, error.is_behind, str(error)
+                self._stale_node_count += is_behind
             except ResyncError:
                 # The next node may still be of the old cluster, and would lead the verifier back there.
-                better, trouble = node, "the stream has a gap"
+                better_node, reason = node, "the stream has a gap"
             except StatusError as error:
-                refused, trouble = error.status if error.status in (401, 403) else None, str(error)
+                rejection_status, reason = error.status if error.status in (401, 403) else None, str(error)
                 if error.status == 400:
                     with feed.lock:
                         feed.tracker.forget_position()
             except (NodeError, FeedError) as error:
-                trouble = str(error)
+                reason = str(error)
             except Exception as error:
                 if not feed.is_closed:
                     log.exception("following %s failed", node)
-                trouble = type(error).__name__
-            self._leave(node, trouble, refused)
+                reason = type(error).__name__
+            self._record_disconnect(node, reason, rejection_status)
             if not feed.is_closed:
-                time.sleep(nodes.leave(to=better, at_once=not_fresh, refused=refused is not None))
+                time.sleep(nodes.switch(to=better_node, immediately=is_behind, rejected=rejection_status is not None))
         self._sender.close()
-        feed.calls_due.set()
+        feed.requests_due.set()
 
     def interrupt(self) -> None:
         """Ends the stream at once."""
@@ -89,101 +89,110 @@ class Follower:
         if stream := _socket(self.response):
             stream.close()
 
-    def _leave(self, node: str, trouble: str, refused: int | None) -> None:
+    def _record_disconnect(self, node: str, reason: str, rejection_status: int | None) -> None:
         feed = self._feed
         with feed.lock:
             feed.tracker.open()
         if feed.is_closed:
             return
-        feed.node, feed.trouble = None, f"{node}: {trouble}"
-        count = len(self._nodes.urls)
-        refused_by_all = refused if self._nodes.refused + 1 >= count else None
-        if refused_by_all:
-            reason = "it lacks the scope revocations:read" if refused_by_all == 403 else "it is unknown"
-            log.error("the nodes rejected the API key: %s (%s)", reason, feed.trouble)
-        elif self._nodes.failed + 1 == count:
-            log.warning("no node can be followed; every JWT will soon be rejected as verifier_stale (%s)", feed.trouble)
+        feed.node, feed.last_error = None, f"{node}: {reason}"
+        node_count = len(self._nodes.urls)
+        unanimous_status = rejection_status if self._nodes.rejected + 1 >= node_count else None
+        if unanimous_status:
+            cause = "it lacks the scope revocations:read" if unanimous_status == 403 else "it is unknown"
+            log.error("the nodes rejected the API key: %s (%s)", cause, feed.last_error)
+        elif self._nodes.failed + 1 == node_count:
+            log.warning(
+                "no node can be followed; every JWT will soon be rejected as verifier_stale (%s)", feed.last_error
+            )
         else:
-            log.info("disconnected from %s: %s", node, trouble)
+            log.info("disconnected from %s: %s", node, reason)
         # Only now may `ready` raise, so that the log has the reason by then.
-        feed.refused_status = refused_by_all
+        feed.key_rejection_status = unanimous_status
         feed.notify()
 
     def _follow(self, node: str) -> None:
         """Reads the list if necessary, then the stream to its end."""
         feed, tracker = self._feed, self._feed.tracker
-        silence = silence_seconds(self._heartbeat_ms) * 2 ** min(self._nodes.failed // len(self._nodes.urls), 3)
-        if not tracker.is_listed:
+        idle_timeout = idle_timeout_seconds(self._heartbeat_ms) * 2 ** min(
+            self._nodes.failed // len(self._nodes.urls), 3
+        )
+        if not tracker.has_complete_list:
             if tracker.is_full:
                 time.sleep(FULL_PAUSE_SECONDS)
-            feed.read_list(self._sender, node, max(silence, 5.0))
+            feed.read_list(self._sender, node, max(idle_timeout, 5.0))
         after = str(tracker.position) if tracker.position else None
-        query = {"after": after, "ack": "1", "stale": "fail_closed", "nonce": feed.ask()}
-        request = feed.get(node, "/v1/revocations/stream", silence, **query)
+        query = {"after": after, "ack": "1", "stale": "fail_closed", "nonce": feed.new_nonce()}
+        request = feed.get(node, "/v1/revocations/stream", idle_timeout, **query)
         self.response = self._sender.open(request)
         try:
             if self.response.status_code != 200:
                 raise StatusError(self.response.status_code)
             with feed.lock:
                 tracker.open()
-            self._read(node, self.response, SILENCE_MAX_SECONDS + silence)
+            self._read(node, self.response, SILENCE_MAX_SECONDS + idle_timeout)
         finally:
             self.response.close()
 
-    def _read(self, node: str, response: httpx.Response, silence: float) -> None:
+    def _read(self, node: str, response: httpx.Response, idle_timeout: float) -> None:
         """Reads a stream to its end, while a node probe watches it."""
         feed = self._feed
         opened_us = feed.clocks.read().boot_us
-        health = StreamHealth(self._nodes.in_turn(), lambda: _interrupt(response), opened_us)
+        health = StreamHealth(self._nodes.failover_order(), lambda: _interrupt(response), opened_us)
         feed.start_thread("curfew-probe", NodeProbe(feed, health).run)
         try:
-            for data in read(response, silence):
+            for data in read(response, idle_timeout):
                 self._receive(node, data, opened_us, health)
                 if feed.is_closed:
                     return
         except NodeError:
-            if health.better is None:
+            if health.better_node is None:
                 raise
         finally:
             health.is_closed = True
             health.changed.set()
-        if health.better is not None:
-            raise BetterNodeError(health.better, is_behind=health.is_behind)
+        if health.better_node is not None:
+            raise BetterNodeError(health.better_node, is_behind=health.is_behind)
 
     def _receive(self, node: str, data: bytes, opened_us: int, health: StreamHealth) -> None:
         feed, tracker = self._feed, self._feed.tracker
         with feed.lock:
-            due = tracker.receive(data, feed.clocks.read())
-        feed.call_watches()
+            update = tracker.receive(data, feed.clocks.read())
+        feed.run_watch_callbacks()
         stream = tracker.stream
-        if due.resync or not tracker.is_listed:
+        if update.resync or not tracker.has_complete_list:
             raise ResyncError
         if stream is None:
             return
-        health.heard_us, health.patience = feed.clocks.read().boot_us, silence_seconds(stream.heartbeat_ms)
+        health.last_received_us, health.idle_timeout = (
+            feed.clocks.read().boot_us,
+            idle_timeout_seconds(stream.heartbeat_ms),
+        )
         if feed.node is None:
             self._heartbeat_ms, feed.node = stream.heartbeat_ms, node
-            feed.refused_status = None
-            feed.calls_due.set()
+            feed.key_rejection_status = None
+            feed.requests_due.set()
             log.info("following %s", node)
-        if due or tracker.wants_ack(feed.clocks.read()):
-            feed.calls_due.set()
-        if due.beats:
-            self._nodes.were_of_use()
-            self._not_fresh = 0 if due.renewed else self._not_fresh
+        if update or tracker.wants_ack(feed.clocks.read()):
+            feed.requests_due.set()
+        if update.heartbeats:
+            self._nodes.reset_failures()
+            self._stale_node_count = 0 if update.renewed else self._stale_node_count
             was_behind = health.is_behind
-            health.is_behind = self._is_behind(max(stream.renewed_us, opened_us), health.patience)
+            health.is_behind = self._is_behind(max(stream.renewed_us, opened_us), health.idle_timeout)
             if health.is_behind and not was_behind:
                 health.changed.set()
         feed.notify()
 
-    def _is_behind(self, renewed_us: int, patience: float) -> bool:
+    def _is_behind(self, renewed_us: int, idle_timeout: float) -> bool:
         """Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid."""
         now_us, lease = self._feed.clocks.read().boot_us, self._feed.core.lease
-        longer = max(patience, min(patience * 2 ** min(self._not_fresh, 8), PATIENCE_SECONDS_MAX))
-        old_us = max(lease.max_staleness_ms * 625, patience * 1_000_000)
-        return now_us - renewed_us > longer * 1_000_000 or (
-            self._not_fresh == 0 and lease.until_us > 0 and now_us - lease.as_of_us > old_us
+        renewal_timeout = max(
+            idle_timeout, min(idle_timeout * 2 ** min(self._stale_node_count, 8), RENEWAL_TIMEOUT_MAX_SECONDS)
+        )
+        max_age_us = max(lease.max_staleness_ms * 625, idle_timeout * 1_000_000)
+        return now_us - renewed_us > renewal_timeout * 1_000_000 or (
+            self._stale_node_count == 0 and lease.until_us > 0 and now_us - lease.as_of_us > max_age_us
         )
 
 
@@ -195,5 +204,5 @@ def _interrupt(response: httpx.Response | None) -> None:
 
 def _socket(response: httpx.Response | None) -> socket.socket | None:
     stream = response and response.extensions.get("network_stream")
-    found = stream and stream.get_extra_info("socket")
-    return found if isinstance(found, socket.socket) else None
+    connection = stream and stream.get_extra_info("socket")
+    return connection if isinstance(connection, socket.socket) else None

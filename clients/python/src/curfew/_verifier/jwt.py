@@ -12,14 +12,14 @@ from .strict_json import INTEGER_MAX, NotStrictError, read_object
 JWT_MAX = 8192
 HEADER_DEPTH_MAX = 4
 PAYLOAD_DEPTH_MAX = 16
-LIFE_MAX_SECONDS = 3600
+LIFETIME_MAX_SECONDS = 3600
 KID = re.compile("[A-Za-z0-9_-]{1,64}")
 BASE64URL = re.compile("[A-Za-z0-9_-]+")
-_FORM = re.compile(r"\.".join([f"({BASE64URL.pattern})"] * 3))
+_JWT_PATTERN = re.compile(r"\.".join([f"({BASE64URL.pattern})"] * 3))
 _TYPES = frozenset({"at+jwt", "application/at+jwt", "jwt"})
-_FORBIDDEN = frozenset({"crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"})
-_LAST_OF_TWO = frozenset("AQgw")
-_LAST_OF_THREE = frozenset("AEIMQUYcgkosw048")
+_FORBIDDEN_HEADER_FIELDS = frozenset({"crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"})
+_CANONICAL_SECOND_CHARS = frozenset("AQgw")
+_CANONICAL_THIRD_CHARS = frozenset("AEIMQUYcgkosw048")
 
 
 class InvalidJwtError(ValueError):
@@ -56,7 +56,7 @@ class Claims(NamedTuple):
 def parse(jwt: str) -> ParsedJwt:
     """The three parts."""
     # An absent header is `None` in a service that does not check its types.
-    match = _FORM.fullmatch(jwt) if isinstance(jwt, str) and len(jwt) <= JWT_MAX else None
+    match = _JWT_PATTERN.fullmatch(jwt) if isinstance(jwt, str) and len(jwt) <= JWT_MAX else None
     if match is None:
         raise InvalidJwtError("it does not have the form of a JWT")
     header, payload, signature = match.groups()
@@ -67,8 +67,10 @@ def parse(jwt: str) -> ParsedJwt:
 
 def is_canonical(text: str) -> bool:
     """Whether these characters of base64url end with a whole byte, and their unused bits are zero."""
-    rest = len(text) % 4
-    return rest == 0 or (rest > 1 and text[-1] in (_LAST_OF_TWO if rest == 2 else _LAST_OF_THREE))
+    remainder = len(text) % 4
+    return remainder == 0 or (
+        remainder > 1 and text[-1] in (_CANONICAL_SECOND_CHARS if remainder == 2 else _CANONICAL_THIRD_CHARS)
+    )
 
 
 def decode(text: str) -> bytes:
@@ -87,7 +89,7 @@ def read_header(text: str) -> tuple[str, str]:
         raise InvalidJwtError("its `kid` is missing or malformed")
     if not isinstance(typ, str) or not typ.isascii() or typ.lower() not in _TYPES:
         raise InvalidJwtError("its `typ` is not an access token type")
-    if not isinstance(alg, str) or not _FORBIDDEN.isdisjoint(header):
+    if not isinstance(alg, str) or not _FORBIDDEN_HEADER_FIELDS.isdisjoint(header):
         raise InvalidJwtError("its header has a field that is not allowed, or no `alg`")
     return kid, alg
 
@@ -111,22 +113,22 @@ def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, le
     if not isinstance(session_id, str) or not SESSION_ID.fullmatch(session_id):
         raise InvalidJwtError("`sid` must be a session id")
     issued, expires = _integer(claims, "iat"), _integer(claims, "exp")
-    if not issued < expires <= issued + LIFE_MAX_SECONDS:
-        raise InvalidJwtError(f"`exp` must be after `iat`, by at most {LIFE_MAX_SECONDS} seconds")
+    if not issued < expires <= issued + LIFETIME_MAX_SECONDS:
+        raise InvalidJwtError(f"`exp` must be after `iat`, by at most {LIFETIME_MAX_SECONDS} seconds")
     not_before = max(issued, _integer(claims, "nbf")) if "nbf" in claims else issued
     return Claims(
         all=claims,
         user_id=claims["sub"],
         session_id=session_id,
         rev=_integer(claims, "rev"),
-        change=change_of(claims),
+        change=change_index(claims),
         kid=kid,
         not_before_ms=not_before * 1000 - leeway_ms,
         not_after_ms=expires * 1000 + leeway_ms,
     )
 
 
-def change_of(claims: dict[str, Any]) -> int:
+def change_index(claims: dict[str, Any]) -> int:
     """The log index of the last session change that the JWT reflects. A non-integer value means no change."""
     change = claims.get("curfew_change")
     return change if type(change) is int and 0 <= change <= INTEGER_MAX else 0

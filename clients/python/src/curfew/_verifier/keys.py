@@ -17,7 +17,7 @@ from .strict_json import NotStrictError, read_object
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    Check = Callable[[bytes, bytes], object]
+    VerifySignature = Callable[[bytes, bytes], object]
     """Raises if this signature is not that of this message."""
 
 JWKS_MAX_BYTES = 256 * 1024
@@ -38,7 +38,7 @@ class KeysError(ValueError):
 class Key:
     """A public key with its algorithm."""
 
-    def __init__(self, alg: str, check: Check) -> None:
+    def __init__(self, alg: str, check: VerifySignature) -> None:
         self.alg = alg
         self.check = check
 
@@ -50,7 +50,7 @@ class Keys:
         self.source = source
         self._keys = keys
         self.kids = frozenset(keys)
-        self._headers: dict[str, tuple[str, str]] = {}
+        self._header_cache: dict[str, tuple[str, str]] = {}
 
     @classmethod
     def read(cls, jwks: bytes) -> Keys:
@@ -58,13 +58,13 @@ class Keys:
         if len(jwks) > JWKS_MAX_BYTES:
             raise KeysError(f"it is longer than {JWKS_MAX_BYTES} bytes")
         try:
-            listed = read_object(jwks, JWKS_DEPTH_MAX).get("keys")
+            entries = read_object(jwks, JWKS_DEPTH_MAX).get("keys")
         except NotStrictError:
             raise KeysError("it is not strict JSON") from None
-        if not isinstance(listed, list) or len(listed) > KEYS_MAX:
+        if not isinstance(entries, list) or len(entries) > KEYS_MAX:
             raise KeysError(f"it has no list of at most {KEYS_MAX} keys")
         keys: dict[str, Key | None] = {}
-        for jwk in listed:
+        for jwk in entries:
             kid = jwk.get("kid") if isinstance(jwk, dict) else None
             if not isinstance(kid, str) or not KID.fullmatch(kid) or kid in keys:
                 raise KeysError("the `kid` of a key is missing or malformed, or two keys share it")
@@ -79,7 +79,7 @@ class Keys:
 
     def header(self, text: str) -> tuple[str, str]:
         """The ``kid`` and the ``alg`` of a header. Those of signed JWTs are remembered."""
-        return self._headers.get(text) or read_header(text)
+        return self._header_cache.get(text) or read_header(text)
 
     def check(self, jwt: ParsedJwt, kid: str, alg: str) -> None:
         """Raises unless the key with this ``kid`` has signed the JWT."""
@@ -90,8 +90,8 @@ class Keys:
             key.check(decode(jwt.signature), f"{jwt.header}.{jwt.payload}".encode())
         except (InvalidSignature, ValueError):
             raise InvalidJwtError("its signature is invalid") from None
-        if len(self._headers) < HEADERS_MAX:
-            self._headers[jwt.header] = kid, alg
+        if len(self._header_cache) < HEADERS_MAX:
+            self._header_cache[jwt.header] = kid, alg
 
 
 def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
@@ -100,8 +100,12 @@ def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
         raise KeysError("it has a shared secret")
     if (isinstance(kty, str) and kty not in _TYPES) or (isinstance(alg, str) and alg not in _ALGORITHMS):
         return None
-    uses = jwk.get("key_ops", ["verify"])
-    may_verify = isinstance(uses, list) and all(isinstance(it, str) for it in uses) and "verify" in uses
+    operations = jwk.get("key_ops", ["verify"])
+    may_verify = (
+        isinstance(operations, list)
+        and all(isinstance(operation, str) for operation in operations)
+        and "verify" in operations
+    )
     if jwk.get("use", "sig") != "sig" or not may_verify:
         raise KeysError(f"the key {kid} is not for signatures")
     if not isinstance(alg, str) or _ALGORITHMS[alg][:2] != (kty, None if kty == "RSA" else jwk.get("crv")):
@@ -126,7 +130,7 @@ def _odd_number(jwk: dict[str, Any], name: str) -> int:
     return int.from_bytes(digits, "big")
 
 
-def _es256(jwk: dict[str, Any]) -> Check:
+def _es256(jwk: dict[str, Any]) -> VerifySignature:
     x, y = _parameter(jwk, "x"), _parameter(jwk, "y")
     if len(x) != 32 or len(y) != 32:
         raise ValueError
@@ -141,25 +145,25 @@ def _es256(jwk: dict[str, Any]) -> Check:
     return check
 
 
-def _rs256(jwk: dict[str, Any]) -> Check:
+def _rs256(jwk: dict[str, Any]) -> VerifySignature:
     n, e = _odd_number(jwk, "n"), _odd_number(jwk, "e")
     if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX or not 1 < e <= RSA_EXPONENT_MAX:
         raise ValueError
-    key, scheme, hashed = rsa.RSAPublicNumbers(e, n).public_key(), padding.PKCS1v15(), SHA256()
-    return lambda signature, message: key.verify(signature, message, scheme, hashed)
+    key, scheme, digest = rsa.RSAPublicNumbers(e, n).public_key(), padding.PKCS1v15(), SHA256()
+    return lambda signature, message: key.verify(signature, message, scheme, digest)
 
 
-def _eddsa(jwk: dict[str, Any]) -> Check:
+def _eddsa(jwk: dict[str, Any]) -> VerifySignature:
     return ed25519.Ed25519PublicKey.from_public_bytes(_parameter(jwk, "x")).verify
 
 
-_ALGORITHMS: dict[str, tuple[str, str | None, Callable[[dict[str, Any]], Check]]] = {
+_ALGORITHMS: dict[str, tuple[str, str | None, Callable[[dict[str, Any]], VerifySignature]]] = {
     "ES256": ("EC", "P-256", _es256),
     "RS256": ("RSA", None, _rs256),
     "EdDSA": ("OKP", "Ed25519", _eddsa),
 }
 
-_SAMPLE = {
+_SAMPLE_JWK = {
     "x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY",
     "y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU",
     "n": "_" * 344,
@@ -169,7 +173,7 @@ _SAMPLE = {
 
 
 @functools.cache
-def prepare_reading() -> None:
+def preload_key_parsers() -> None:
     """Reads one key of each type. Call this before starting a thread that reads keys.
 
     cryptography imports modules while holding locks when it reads its first key. A process forked at that time would
@@ -177,4 +181,4 @@ def prepare_reading() -> None:
     """
     for _, _, read in _ALGORITHMS.values():
         with contextlib.suppress(UnsupportedAlgorithm):  # `_read_key` reports that, if the cluster has such a key.
-            read(_SAMPLE)
+            read(_SAMPLE_JWK)

@@ -13,7 +13,7 @@ from .messages import FreshnessFields
 
 DRIFT_US_PER_MS = 1
 """How far two clocks may drift apart: each is right within 500 ppm."""
-ANCHOR_LIFE_US = 120_000_000
+ANCHOR_TTL_US = 120_000_000
 ANCHORS_MAX = 16
 
 
@@ -34,18 +34,18 @@ NO_LEASE = Lease(0, 0, 0, 0)
 class Anchor(NamedTuple):
     """A moment that ties the boot clock of a node to ours."""
 
-    asked: Reading
+    sent_at: Reading
     boot: str
     t_ms: int
 
     def is_usable(self, now: Reading) -> bool:
         """Whether it is young enough, and from after the last jump of the wall clock."""
-        return self.asked.jumps == now.jumps and now.boot_us - self.asked.boot_us <= ANCHOR_LIFE_US
+        return self.sent_at.jumps == now.jumps and now.boot_us - self.sent_at.boot_us <= ANCHOR_TTL_US
 
     def as_of_us(self, freshness: FreshnessFields) -> int:
         """Up to which moment of our clock the node knew everything when it sent this heartbeat."""
         since_ms = freshness.t_ms - freshness.staleness_ms - self.t_ms
-        return self.asked.boot_us + since_ms * 1000 - abs(since_ms) * DRIFT_US_PER_MS
+        return self.sent_at.boot_us + since_ms * 1000 - abs(since_ms) * DRIFT_US_PER_MS
 
 
 class Anchors:
@@ -59,10 +59,10 @@ class Anchors:
 
         The oldest always stays: if a proxy delays a stream, its heartbeats need an old anchor.
         """
-        anchors = [it for it in self._anchors if it.is_usable(anchor.asked)]
+        anchors = [other for other in self._anchors if other.is_usable(anchor.sent_at)]
         if len(anchors) >= ANCHORS_MAX:
-            sent = [it.asked.boot_us for it in anchors]
-            del anchors[min(range(1, len(sent) - 1), key=lambda at: sent[at + 1] - sent[at - 1])]
+            sent = [other.sent_at.boot_us for other in anchors]
+            del anchors[min(range(1, len(sent) - 1), key=lambda index: sent[index + 1] - sent[index - 1])]
         self._anchors = [*anchors, anchor]
 
     def lease(self, freshness: FreshnessFields, now: Reading) -> Lease | None:
@@ -72,13 +72,13 @@ class Anchors:
         """
         if not freshness.fresh or freshness.t_ms < freshness.staleness_ms:
             return None
-        known = [
+        candidates = [
             anchor.as_of_us(freshness)
             for anchor in self._anchors
             if anchor.boot == freshness.boot and anchor.t_ms <= freshness.t_ms and anchor.is_usable(now)
         ]
-        if not known:
+        if not candidates:
             return None
-        as_of_us = min(now.boot_us, max(known))
-        life_us = freshness.max_staleness_ms * (1000 - DRIFT_US_PER_MS)
-        return Lease(now.jumps, as_of_us + life_us, as_of_us, freshness.max_staleness_ms)
+        as_of_us = min(now.boot_us, max(candidates))
+        duration_us = freshness.max_staleness_ms * (1000 - DRIFT_US_PER_MS)
+        return Lease(now.jumps, as_of_us + duration_us, as_of_us, freshness.max_staleness_ms)

@@ -64,9 +64,9 @@ class Revocation(NamedTuple):
     """The session, the user or the key; empty for ``all``."""
     below: int
     """It ends what has a lower ``rev``, or for ``change`` a lower ``curfew_change``."""
-    spared: str | None
+    exempt_session: str | None
     """The session that is exempt from the revocation."""
-    keep_ms: int
+    retention_ms: int
 
 
 class Message:
@@ -74,29 +74,29 @@ class Message:
 
     def __init__(self, text: str | bytes) -> None:
         try:
-            self.members = read_object(text, DEPTH_MAX)
+            self.fields = read_object(text, DEPTH_MAX)
         except NotStrictError:
             raise FeedError("a message from a node is not one unambiguous JSON object") from None
 
     def integer(self, name: str) -> int:
         """A whole number from 0 to 2^53."""
-        return _integer(self.members, name)
+        return _integer(self.fields, name)
 
     def text(self, name: str) -> str:
         """A string."""
-        return _text(self.members, name)
+        return _text(self.fields, name)
 
     def optional_text(self, name: str) -> str | None:
         """A string, or ``None`` if the field is absent or null."""
-        return None if self.members.get(name) is None else _text(self.members, name)
+        return None if self.fields.get(name) is None else _text(self.fields, name)
 
     def position(self) -> Position:
         """The ``position`` field."""
-        return Position.read(self.members.get("position"))
+        return Position.read(self.fields.get("position"))
 
     def freshness_fields(self) -> FreshnessFields:
         """What the node reports about itself."""
-        fresh = self.members.get("fresh")
+        fresh = self.fields.get("fresh")
         if not isinstance(fresh, bool):
             raise FeedError("`fresh` must be true or false")
         return FreshnessFields(
@@ -106,15 +106,15 @@ class Message:
             max_staleness_ms=self.integer("max_staleness_ms"),
             boot=self.text("boot"),
             t_ms=self.integer("t_ms"),
-            now_ms=read_time(self.members.get("now")),
+            now_ms=read_time(self.fields.get("now")),
         )
 
     def revocations(self) -> list[Revocation]:
         """The ``revocations`` field."""
-        revocations = self.members.get("revocations")
-        if not isinstance(revocations, list) or not all(isinstance(it, dict) for it in revocations):
+        revocations = self.fields.get("revocations")
+        if not isinstance(revocations, list) or not all(isinstance(entry, dict) for entry in revocations):
             raise FeedError("`revocations` must be a list of objects")
-        return [_revocation(it) for it in revocations]
+        return [_parse_revocation(entry) for entry in revocations]
 
 
 def read_time(text: object) -> int:
@@ -132,50 +132,50 @@ def read_time(text: object) -> int:
     return time_ms
 
 
-def _revocation(it: dict[str, Any]) -> Revocation:
-    keep_ms = read_time(it.get("until")) - read_time(it.get("at"))
-    if keep_ms < 0:
+def _parse_revocation(fields: dict[str, Any]) -> Revocation:
+    retention_ms = read_time(fields.get("until")) - read_time(fields.get("at"))
+    if retention_ms < 0:
         raise FeedError("a revocation ends before it was made")
-    for name, value in it.items():
-        if value is not None and name in _TYPED:
-            _TYPED[name](it, name)
-    scope = it.get("scope")
+    for name, value in fields.items():
+        if value is not None and name in _FIELD_VALIDATORS:
+            _FIELD_VALIDATORS[name](fields, name)
+    scope = fields.get("scope")
     if scope == "session":
-        return Revocation(scope, _session(it, "session_id"), 0, None, keep_ms)
+        return Revocation(scope, _session_id(fields, "session_id"), 0, None, retention_ms)
     if scope == "change":
-        return Revocation(scope, _session(it, "session_id"), _integer(it, "index"), None, keep_ms)
+        return Revocation(scope, _session_id(fields, "session_id"), _integer(fields, "index"), None, retention_ms)
     if scope == "user":
-        spared = None if it.get("except_session_id") is None else _session(it, "except_session_id")
-        return Revocation(scope, _text(it, "user_id"), _integer(it, "rev_below"), spared, keep_ms)
+        exempt_session = None if fields.get("except_session_id") is None else _session_id(fields, "except_session_id")
+        return Revocation(scope, _text(fields, "user_id"), _integer(fields, "rev_below"), exempt_session, retention_ms)
     if scope == "all":
-        return Revocation(scope, "", _integer(it, "rev_below"), None, keep_ms)
+        return Revocation(scope, "", _integer(fields, "rev_below"), None, retention_ms)
     if scope == "key":
-        return Revocation(scope, _text(it, "kid"), 0, None, keep_ms)
+        return Revocation(scope, _text(fields, "kid"), 0, None, retention_ms)
     raise FeedError("a revocation has a scope that this release does not know")
 
 
-def _integer(it: dict[str, Any], name: str) -> int:
-    value = it.get(name)
+def _integer(fields: dict[str, Any], name: str) -> int:
+    value = fields.get(name)
     if type(value) is not int or not 0 <= value <= INTEGER_MAX:  # a bool is an int too
         raise FeedError(f"`{name}` must be a whole number from 0 to 2^53")
     return value
 
 
-def _text(it: dict[str, Any], name: str) -> str:
-    value = it.get(name)
+def _text(fields: dict[str, Any], name: str) -> str:
+    value = fields.get(name)
     if not isinstance(value, str):
         raise FeedError(f"`{name}` must be a string")
     return value
 
 
-def _session(it: dict[str, Any], name: str) -> str:
-    value = _text(it, name)
+def _session_id(fields: dict[str, Any], name: str) -> str:
+    value = _text(fields, name)
     if not SESSION_ID.fullmatch(value):
         raise FeedError(f"`{name}` must be a session id")
     return value
 
 
-_TYPED = {
+_FIELD_VALIDATORS = {
     "index": _integer,
     "rev_below": _integer,
     "session_id": _text,

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from .._http import NodeError
-from .feed import Feed, StatusError, good, log
-from .nodes import about, silence_seconds
+from .feed import Feed, StatusError, log, require_ok
+from .nodes import idle_timeout_seconds, with_jitter
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,7 +24,7 @@ PAUSE_MAX_SECONDS = 4.0
 TIMEOUT_MIN_SECONDS = 0.5
 """How long a node may take to respond. It doubles with every round without a lease."""
 TIMEOUT_MAX_SECONDS = 4.0
-LATE_MAX_SECONDS = 0.1
+WAKEUP_DELAY_MAX_SECONDS = 0.1
 """How late a wait may end in a process that has enough processor time."""
 MARGIN_SECONDS = 0.25
 """How far ahead of the verifier a node must be to count as better, and how long the stream then has to recover.
@@ -41,14 +41,14 @@ class StreamHealth:
     """All nodes. The one that is followed is the last."""
     interrupt: Callable[[], None]
     """Ends the stream."""
-    heard_us: int
+    last_received_us: int
     """When the last bytes arrived, by the boot clock."""
-    patience: float = silence_seconds(0)
+    idle_timeout: float = idle_timeout_seconds(0)
     """How long the stream may be silent, seconds."""
     is_behind: bool = False
     """Whether its heartbeats do not keep the verifier fresh."""
     is_closed: bool = False
-    better: str | None = None
+    better_node: str | None = None
     """The better node that the probe found before closing the stream."""
     changed: threading.Event = field(default_factory=threading.Event)
     """Set when ``is_behind`` or ``is_closed`` has become true."""
@@ -66,12 +66,12 @@ class NodeProbe:
         """Never returns while the stream is open."""
         health = self._health
         try:
-            while not health.is_closed and health.better is None:
+            while not health.is_closed and health.better_node is None:
                 health.changed.clear()
-                if self._is_in_doubt():
-                    health.better = self._search()
+                if self._is_unhealthy():
+                    health.better_node = self._search()
                 elif not health.is_closed:
-                    health.changed.wait(self._patience_left())
+                    health.changed.wait(self._seconds_until_idle())
         except Exception:
             log.exception("the search for a better node failed")
         finally:
@@ -79,46 +79,46 @@ class NodeProbe:
                 health.interrupt()
             self._sender.close()
 
-    def _patience_left(self) -> float:
-        silent_us = self._feed.clocks.read().boot_us - self._health.heard_us
-        return self._health.patience - silent_us / 1_000_000
+    def _seconds_until_idle(self) -> float:
+        silent_us = self._feed.clocks.read().boot_us - self._health.last_received_us
+        return self._health.idle_timeout - silent_us / 1_000_000
 
-    def _is_in_doubt(self) -> bool:
-        return not self._health.is_closed and (self._health.is_behind or self._patience_left() <= 0)
+    def _is_unhealthy(self) -> bool:
+        return not self._health.is_closed and (self._health.is_behind or self._seconds_until_idle() <= 0)
 
-    def _goes_on_after(self, seconds: float, *, is_overdue: bool) -> bool:
+    def _wait_and_recheck(self, seconds: float, *, is_overdue: bool) -> bool:
         """Waits, and returns whether the search should continue.
 
         If the wait ends late, this process is the slow one, and more requests or a new stream would only make it
         slower. It must still leave a dead node in the end.
         """
         health, clocks = self._health, self._feed.clocks
-        due_us = clocks.read().boot_us + (seconds + LATE_MAX_SECONDS) * 1_000_000
+        due_us = clocks.read().boot_us + (seconds + WAKEUP_DELAY_MAX_SECONDS) * 1_000_000
         health.changed.clear()
         if health.is_closed or health.changed.wait(seconds):
             return False
-        return self._is_in_doubt() and (is_overdue or clocks.read().boot_us <= due_us)
+        return self._is_unhealthy() and (is_overdue or clocks.read().boot_us <= due_us)
 
     def _search(self) -> str | None:
         """A better node, or ``None`` if the stream has recovered or was closed."""
         nodes, pause, timeout = self._health.nodes, PAUSE_MIN_SECONDS, TIMEOUT_MIN_SECONDS
-        while self._is_in_doubt():
+        while self._is_unhealthy():
             is_overdue = pause == PAUSE_MAX_SECONDS
-            if self._goes_on_after(about(pause), is_overdue=is_overdue):
+            if self._wait_and_recheck(with_jitter(pause), is_overdue=is_overdue):
                 # The followed address counts too: only the connection may be broken, or a load balancer may have other
                 # nodes. But it probably hangs, so it is spared while there is a lease to save.
-                spares_own = len(nodes) > 1 and self._lease_left() is not None
-                node = self._first_better(nodes[:-1] if spares_own else nodes, timeout)
-                left = self._lease_left()
-                margin = MARGIN_SECONDS if left is None else min(MARGIN_SECONDS, left / 2)
-                if node is not None and self._goes_on_after(margin, is_overdue=is_overdue):
+                skips_current = len(nodes) > 1 and self._lease_seconds_left() is not None
+                node = self._first_better(nodes[:-1] if skips_current else nodes, timeout)
+                remaining = self._lease_seconds_left()
+                margin = MARGIN_SECONDS if remaining is None else min(MARGIN_SECONDS, remaining / 2)
+                if node is not None and self._wait_and_recheck(margin, is_overdue=is_overdue):
                     return node
-                timeout = timeout if spares_own else min(timeout * 2, TIMEOUT_MAX_SECONDS)
+                timeout = timeout if skips_current else min(timeout * 2, TIMEOUT_MAX_SECONDS)
             pause = min(pause * 2, PAUSE_MAX_SECONDS)
         return None
 
     def _first_better(self, nodes: list[str], timeout: float) -> str | None:
-        return next((node for node in nodes if self._is_in_doubt() and self._is_better(node, timeout)), None)
+        return next((node for node in nodes if self._is_unhealthy() and self._is_better(node, timeout)), None)
 
     def _is_better(self, node: str, timeout: float) -> bool:
         """Whether the node knew more than the verifier knows now. The response renews no lease.
@@ -127,16 +127,16 @@ class NodeProbe:
         heartbeats are.
         """
         feed = self._feed
-        asked_us, position = feed.clocks.read().boot_us, feed.tracker.position
+        sent_us, position = feed.clocks.read().boot_us, feed.tracker.position
         request = feed.get(node, "/v1/revocations", timeout, limit="1", after=str(position) if position else None)
         try:
-            freshness = json.loads(good(self._sender.send(request)).body)
+            freshness = json.loads(require_ok(self._sender.send(request)).body)
             is_fresh, age_us = freshness["fresh"] is True, int(freshness["staleness_ms"]) * 1000
         except (NodeError, StatusError, ValueError, KeyError, TypeError):
             return False
         lease = feed.core.lease
-        return is_fresh and (lease.until_us == 0 or asked_us - lease.as_of_us > age_us + MARGIN_SECONDS * 1_000_000)
+        return is_fresh and (lease.until_us == 0 or sent_us - lease.as_of_us > age_us + MARGIN_SECONDS * 1_000_000)
 
-    def _lease_left(self) -> float | None:
+    def _lease_seconds_left(self) -> float | None:
         core, now = self._feed.core, self._feed.clocks.read()
         return (core.lease.until_us - now.boot_us) / 1_000_000 if core.is_fresh(now) else None

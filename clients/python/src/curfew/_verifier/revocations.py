@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 REVOCATIONS_MAX = 3_000_000
 """More than the 2,000,000 that a node keeps, because a verifier keeps each a little longer."""
-KEPT_LONGER_US = 10_000_000
+RETENTION_MARGIN_US = 10_000_000
 """When a revocation is deleted, its JWTs have been expired for at least this long."""
-SWEPT_AT_ONCE = 5_000
+SWEEP_BATCH_SIZE = 5_000
 _MINUTE_US = 60_000_000
 
 
@@ -32,116 +32,123 @@ class Cutoff(NamedTuple):
     """
 
     below: int
-    spared: str | None
-    spared_from: int
+    exempt_session: str | None
+    exempt_from_rev: int
 
     def covers(self, session_id: str, rev: int) -> bool:
         """Whether it ends this session."""
-        return rev < self.below and (session_id != self.spared or rev < self.spared_from)
+        return rev < self.below and (session_id != self.exempt_session or rev < self.exempt_from_rev)
 
-    def and_also(self, below: int, spared: str | None) -> Cutoff:
+    def merge(self, below: int, exempt_session: str | None) -> Cutoff:
         """Both cutoffs in one."""
         if below > self.below:
-            return Cutoff(below, spared, self.spared_from if spared == self.spared else self.below)
-        if spared is not None and spared == self.spared:
+            return Cutoff(
+                below, exempt_session, self.exempt_from_rev if exempt_session == self.exempt_session else self.below
+            )
+        if exempt_session is not None and exempt_session == self.exempt_session:
             return self
-        return self._replace(spared_from=max(self.spared_from, below))
+        return self._replace(exempt_from_rev=max(self.exempt_from_rev, below))
 
 
-class Names:
+class ExpiringSet:
     """Until when each name is kept, microseconds of the boot clock."""
 
     def __init__(self) -> None:
-        self.until: dict[str, int] = {}
+        self.expires_us: dict[str, int] = {}
         self._by_minute: dict[int, list[str]] = {}
 
-    def keep(self, name: str, until_us: int) -> None:
+    def add(self, name: str, until_us: int) -> None:
         """Keeps a name until this moment, or for longer if it was kept for longer."""
-        known_us = self.until.get(name, -1)
-        if until_us <= known_us:
+        current_us = self.expires_us.get(name, -1)
+        if until_us <= current_us:
             return
-        self.until[name] = until_us
+        self.expires_us[name] = until_us
         minute = until_us // _MINUTE_US
-        if known_us // _MINUTE_US != minute:
+        if current_us // _MINUTE_US != minute:
             self._by_minute.setdefault(minute, []).append(name)
 
-    def sweep(self, over_us: int) -> list[str]:
+    def sweep(self, expired_before_us: int) -> list[str]:
         """Forgets names that were kept until a minute that is over, and returns them."""
-        forgotten: list[str] = []
-        for minute in sorted(it for it in self._by_minute if it < over_us // _MINUTE_US):
+        removed: list[str] = []
+        for minute in sorted(bucket for bucket in self._by_minute if bucket < expired_before_us // _MINUTE_US):
             names = self._by_minute[minute]
-            while names and len(forgotten) < SWEPT_AT_ONCE:
+            while names and len(removed) < SWEEP_BATCH_SIZE:
                 name = names.pop()
-                if self.until.get(name, over_us) < over_us:
-                    del self.until[name]
-                    forgotten.append(name)
+                if self.expires_us.get(name, expired_before_us) < expired_before_us:
+                    del self.expires_us[name]
+                    removed.append(name)
             if names:
                 break
             del self._by_minute[minute]
-        return forgotten
+        return removed
 
 
 class Revocations:
     """The stored revocations."""
 
-    def __init__(self, most: int = REVOCATIONS_MAX) -> None:
-        self.news = 0
+    def __init__(self, capacity: int = REVOCATIONS_MAX) -> None:
+        self.version = 0
         """Raised after a revocation is stored. What was found before is still right while it has not changed."""
-        self.cleared = 0
+        self.clear_count = 0
         """Raised before everything is deleted."""
         self.swept_us = 0
         """Raised before revocations are deleted that ended before this moment."""
-        self._most = most
-        self._empty()
+        self._capacity = capacity
+        self._reset()
 
-    def _empty(self) -> None:
-        self._sessions, self._changed, self._users = Names(), Names(), Names()
+    def _reset(self) -> None:
+        self._sessions, self._changed, self._users = ExpiringSet(), ExpiringSet(), ExpiringSet()
         self._changes: dict[str, int] = {}
         self._cutoffs: dict[str, Cutoff] = {}
-        self._all, self._all_until_us = 0, 0
-        self._kids: dict[str, int] = {}
+        self._global_cutoff, self._global_cutoff_until_us = 0, 0
+        self._withdrawn_kids: dict[str, int] = {}
 
     def __len__(self) -> int:
-        names = len(self._sessions.until) + len(self._changed.until) + len(self._users.until)
-        return names + len(self._kids) + (self._all > 0)
+        names = len(self._sessions.expires_us) + len(self._changed.expires_us) + len(self._users.expires_us)
+        return names + len(self._withdrawn_kids) + (self._global_cutoff > 0)
 
-    def count(self, over_us: int) -> int:
+    def count(self, expired_before_us: int) -> int:
         """How many are kept until after this moment."""
-        tables = self._sessions.until, self._changed.until, self._users.until, self._kids
-        return sum(end > over_us for it in tables for end in it.values()) + (self._all_until_us > over_us)
+        tables = self._sessions.expires_us, self._changed.expires_us, self._users.expires_us, self._withdrawn_kids
+        return sum(end > expired_before_us for table in tables for end in table.values()) + (
+            self._global_cutoff_until_us > expired_before_us
+        )
 
     def add(self, revocation: Revocation, now_us: int) -> None:
         """Stores a revocation, or raises :class:`FullError`. A thread that looks from now on sees it."""
-        if len(self) >= self._most:
+        if len(self) >= self._capacity:
             raise FullError
-        scope, name, below, spared, keep_ms = revocation
-        until_us = now_us + keep_ms * 1001  # our clock may run fast
+        scope, name, below, exempt_session, retention_ms = revocation
+        until_us = now_us + retention_ms * 1001  # our clock may run fast
         if scope == "session":
-            self._sessions.keep(name, until_us)
+            self._sessions.add(name, until_us)
         elif scope == "change":
-            self._changed.keep(name, until_us)
+            self._changed.add(name, until_us)
             self._changes[name] = max(below, self._changes.get(name, 0))
         elif scope == "user":
-            self._users.keep(name, until_us)
-            self._cutoffs[name] = self._cutoffs.get(name, Cutoff(0, None, 0)).and_also(below, spared)
+            self._users.add(name, until_us)
+            self._cutoffs[name] = self._cutoffs.get(name, Cutoff(0, None, 0)).merge(below, exempt_session)
         elif scope == "key":
-            self._kids[name] = max(until_us, self._kids.get(name, 0))
+            self._withdrawn_kids[name] = max(until_us, self._withdrawn_kids.get(name, 0))
         else:
-            self._all, self._all_until_us = max(below, self._all), max(until_us, self._all_until_us)
-        self.news += 1
+            self._global_cutoff, self._global_cutoff_until_us = (
+                max(below, self._global_cutoff),
+                max(until_us, self._global_cutoff_until_us),
+            )
+        self.version += 1
 
     def is_withdrawn(self, kid: str) -> bool:
         """Whether a signing key was withdrawn."""
-        return kid in self._kids
+        return kid in self._withdrawn_kids
 
     def code(self, claims: Claims) -> str | None:
         """Why the JWT with these claims has ended, or ``None``."""
-        if claims.kid in self._kids:
+        if claims.kid in self._withdrawn_kids:
             return "token_invalid"
         cutoff = self._cutoffs.get(claims.user_id)
         if (
-            claims.session_id in self._sessions.until
-            or claims.rev < self._all
+            claims.session_id in self._sessions.expires_us
+            or claims.rev < self._global_cutoff
             or (cutoff is not None and cutoff.covers(claims.session_id, claims.rev))
         ):
             return "session_revoked"
@@ -149,25 +156,27 @@ class Revocations:
             return "session_changed"
         return None
 
-    def sweep(self, now_us: int, over_us: int, published: frozenset[str]) -> bool:
+    def sweep(self, now_us: int, expired_before_us: int, published: frozenset[str]) -> bool:
         """Deletes some entries that expired before ``over_us``. Returns whether there were any.
 
         A withdrawn key is retained while it is in the key set, because an attacker can sign JWTs with any expiration.
         """
-        before = len(self)
+        size_before = len(self)
         self.swept_us = now_us
-        self._sessions.sweep(over_us)
-        for name in self._changed.sweep(over_us):
+        self._sessions.sweep(expired_before_us)
+        for name in self._changed.sweep(expired_before_us):
             self._changes.pop(name, None)
-        for name in self._users.sweep(over_us):
+        for name in self._users.sweep(expired_before_us):
             self._cutoffs.pop(name, None)
-        for kid in [it for it, end_us in self._kids.items() if end_us < over_us and it not in published]:
-            del self._kids[kid]
-        if self._all_until_us < over_us:
-            self._all = self._all_until_us = 0
-        return len(self) < before
+        for kid in [
+            kid for kid, end_us in self._withdrawn_kids.items() if end_us < expired_before_us and kid not in published
+        ]:
+            del self._withdrawn_kids[kid]
+        if self._global_cutoff_until_us < expired_before_us:
+            self._global_cutoff = self._global_cutoff_until_us = 0
+        return len(self) < size_before
 
     def clear(self) -> None:
         """Deletes everything, because it belongs to another cluster."""
-        self.cleared += 1
-        self._empty()
+        self.clear_count += 1
+        self._reset()

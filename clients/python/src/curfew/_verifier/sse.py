@@ -30,19 +30,19 @@ class EventParser:
         self._lines: list[str] = []
         self._event_bytes = 0
         self._is_first_line = True
-        self._is_after_return = False
+        self._is_after_cr = False
 
     def feed(self, data: bytes) -> Iterator[Event]:
         """The events that these bytes complete, one by one: those before a fault still count."""
         for piece in data.splitlines(keepends=True):
             # A line feed after a carriage return belongs to the same line end.
-            is_rest, self._is_after_return = self._is_after_return and piece == b"\n", piece.endswith(b"\r")
+            completes_crlf, self._is_after_cr = self._is_after_cr and piece == b"\n", piece.endswith(b"\r")
             text = piece.rstrip(b"\r\n")
             self._event_bytes += len(text)
             if self._event_bytes > EVENT_MAX_BYTES:
                 raise FeedError(f"an event is longer than {EVENT_MAX_BYTES} bytes")
             self._line += text
-            if text != piece and not is_rest and (event := self._end_line()) is not None:
+            if text != piece and not completes_crlf and (event := self._end_line()) is not None:
                 yield event
 
     def _end_line(self) -> Event | None:
@@ -50,7 +50,7 @@ class EventParser:
         self._line, self._is_first_line = bytearray(), False
         if not line:
             lines, self._lines, self._event_bytes = self._lines, [], 0
-            return _event(lines)
+            return _parse_event(lines)
         try:
             self._lines.append(line.decode())
         except UnicodeDecodeError:
@@ -58,7 +58,7 @@ class EventParser:
         return None
 
 
-def _event(lines: list[str]) -> Event | None:
+def _parse_event(lines: list[str]) -> Event | None:
     name, event_id = "message", None
     data: list[str] = []
     for line in lines:

@@ -28,14 +28,14 @@ def read_object(text: bytes | str, depth_max: int) -> dict[str, Any]:
             json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError, OverflowError):
         raise NotStrictError from None
-    if not isinstance(value, dict) or not _fits(value, depth_max):
+    if not isinstance(value, dict) or not _is_within_depth(value, depth_max):
         raise NotStrictError
     return value
 
 
-def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    value = dict(members)
-    if len(value) != len(members):
+def _object(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    value = dict(fields)
+    if len(value) != len(fields):
         raise NotStrictError
     return value
 
@@ -51,20 +51,20 @@ def _float(digits: str) -> float:
     return number
 
 
-def _refuse(_constant: str) -> float:
+def _reject_constant(_constant: str) -> float:
     raise NotStrictError
 
 
-def _fits(value: dict[str, Any] | list[Any], depth_max: int) -> bool:
+def _is_within_depth(value: dict[str, Any] | list[Any], depth_max: int) -> bool:
     """Whether the value is nested at most this deep; the value itself counts as 1."""
     if depth_max == 0:
         return False
-    for it in value.values() if isinstance(value, dict) else value:
-        if isinstance(it, (dict, list)) and not _fits(it, depth_max - 1):
+    for child in value.values() if isinstance(value, dict) else value:
+        if isinstance(child, (dict, list)) and not _is_within_depth(child, depth_max - 1):
             return False
     return True
 
 
 _DECODER = json.JSONDecoder(
-    object_pairs_hook=_object, parse_int=_integer, parse_float=_float, parse_constant=_refuse, strict=True
+    object_pairs_hook=_object, parse_int=_integer, parse_float=_float, parse_constant=_reject_constant, strict=True
 )

@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 EVENTS = frozenset({"hello", "heartbeat", "revocation", "confirm", "resync"})
 """The events whose data is read."""
-ASKED_MAX = 8
+PENDING_NONCES_MAX = 8
 """How many nonces may wait for a response."""
 
 
 @dataclass
-class Due:
+class StreamUpdate:
     """What the caller must do at once after some bytes of the stream."""
 
     keys: bool = False
@@ -32,7 +32,7 @@ class Due:
     """Read the list again."""
     confirm: int | None = None
     """Acknowledge this log index or a later one."""
-    beats: int = 0
+    heartbeats: int = 0
     """How many heartbeats the bytes had."""
     renewed: bool = False
     """Whether one of them renewed the lease."""
@@ -62,14 +62,14 @@ class Stream:
     """Everything up to this log index is in force here."""
     since_us: int
     """Since when it is."""
-    news: int = 0
+    pending_index: int = 0
     """The highest log index for which a confirmation may wait."""
     confirm: int = 0
     """The highest log index for which one does wait."""
     acked: int = 0
     renewed_us: int = 0
     """When a heartbeat of this stream last renewed the lease."""
-    anchored: Reading | None = None
+    anchored_at: Reading | None = None
     """When the request left whose response is the newest anchor of this node."""
 
 
@@ -81,7 +81,7 @@ class Tracker:
     watches: Watches
     position: Position | None = None
     """The place after which a stream continues."""
-    is_listed: bool = False
+    has_complete_list: bool = False
     """Whether all pages of the list have been read."""
     is_full: bool = False
     """Whether there was no room for a revocation."""
@@ -89,46 +89,46 @@ class Tracker:
     """The next page of the list."""
     stream: Stream | None = None
     _cluster: str | None = None
-    _listing: str | None = None
+    _list_cluster: str | None = None
     """The cluster of the pages so far."""
-    _must_reach: int = 0
+    _min_list_index: int = 0
     """The list must reach this log index."""
     _anchors: Anchors = field(default_factory=Anchors)
-    _asked: dict[str, Reading] = field(default_factory=dict)
+    _pending_nonces: dict[str, Reading] = field(default_factory=dict)
     _parser: EventParser = field(default_factory=EventParser)
 
-    def ask(self, nonce: str, now: Reading) -> None:
+    def register_nonce(self, nonce: str, now: Reading) -> None:
         """A request with this nonce leaves now."""
-        if len(self._asked) >= ASKED_MAX:
-            del self._asked[next(iter(self._asked))]
-        self._asked[nonce] = now
+        if len(self._pending_nonces) >= PENDING_NONCES_MAX:
+            del self._pending_nonces[next(iter(self._pending_nonces))]
+        self._pending_nonces[nonce] = now
 
     def open(self) -> None:
         """A new stream begins, or the stream has ended."""
         self._parser, self.stream = EventParser(), None
-        if not self.is_listed:
+        if not self.has_complete_list:
             self.position = None  # it stands behind a gap
 
-    def receive(self, data: bytes, now: Reading) -> Due:
+    def receive(self, data: bytes, now: Reading) -> StreamUpdate:
         """Processes bytes of the stream. After an error, the caller must leave the stream."""
-        due = Due()
+        update = StreamUpdate()
         try:
             for event in self._parser.feed(data):
-                self._event(event, now, due)
+                self._handle_event(event, now, update)
         except FeedError:
             self.open()
             raise
-        return due
+        return update
 
     def begin_list(self, now: Reading) -> None:
         """The next page of the list will be the first one."""
         while self.core.sweep(now):
             pass
-        self._listing, self.cursor, self.is_full = None, None, False
+        self._list_cluster, self.cursor, self.is_full = None, None, False
 
     def read_list(self, body: bytes, now: Reading) -> bool:
         """Processes a page of the list; returns whether the list is complete. After an error, begin it again."""
-        listing, self._listing, self.cursor = self._listing, None, None
+        list_cluster, self._list_cluster, self.cursor = self._list_cluster, None, None
         message = Message(body)
         freshness, position, cursor = (
             message.freshness_fields(),
@@ -136,106 +136,108 @@ class Tracker:
             message.optional_text("next_cursor"),
         )
         revocations = message.revocations()
-        if self._redeem(message.optional_text("nonce"), freshness, now) is None:
+        if self._redeem_nonce(message.optional_text("nonce"), freshness, now) is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
-        if {self.stream.cluster if self.stream else None, listing} - {None, position.cluster}:
+        if {self.stream.cluster if self.stream else None, list_cluster} - {None, position.cluster}:
             raise FeedError("the list comes from two clusters")
-        self._enter(position.cluster)
-        if not self._add(revocations, now):
+        self._set_cluster(position.cluster)
+        if not self._store_revocations(revocations, now):
             raise FeedError("the memory for revocations is full")
         self.core.set_time(freshness.now_ms, now.boot_us)
         if cursor is not None:
-            self._listing, self.cursor = position.cluster, cursor
+            self._list_cluster, self.cursor = position.cluster, cursor
             return False
-        if position.index < self._must_reach:
+        if position.index < self._min_list_index:
             raise FeedError("the node that sent the list is behind")
         if self.position is None or self.position.index < position.index:
             self.position = position
-        self.is_listed, self.is_full, self._must_reach = True, False, 0
+        self.has_complete_list, self.is_full, self._min_list_index = True, False, 0
         if self.stream:
             self.stream.since_us = now.boot_us
-        self.watches.fill_gap(now)
+        self.watches.end_expired(now)
         return True
 
     def read_ack(self, body: bytes, ack: Ack | None, now: Reading) -> None:
         """Processes the response to an acknowledgement, which is an anchor too."""
         message = Message(body)
         freshness = message.freshness_fields()
-        asked, stream = self._redeem(message.optional_text("nonce"), freshness, now), self.stream
-        if asked is None:
+        sent_at, stream = self._redeem_nonce(message.optional_text("nonce"), freshness, now), self.stream
+        if sent_at is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
         if stream and freshness.boot == stream.boot:
-            stream.anchored = asked
+            stream.anchored_at = sent_at
         if stream and ack and ack.subscriber == stream.subscriber:
             stream.acked = max(ack.index, stream.acked)
 
     def ack(self, now: Reading) -> Ack | None:
         """What to acknowledge now. ``None`` without a stream, and while the list is incomplete."""
         stream = self.stream
-        if stream is None or not self.is_listed:
+        if stream is None or not self.has_complete_list:
             return None
         return Ack(stream.subscriber, stream.index, (now.boot_us - stream.since_us) // 1000)
 
     def wants_ack(self, now: Reading) -> bool:
         """Whether an acknowledgement is due soon: for a revocation, or because there is no anchor."""
         stream = self.stream
-        if stream is None or not self.is_listed:
+        if stream is None or not self.has_complete_list:
             return False
-        return stream.news > stream.acked or stream.anchored is None or stream.anchored.jumps != now.jumps
+        return (
+            stream.pending_index > stream.acked or stream.anchored_at is None or stream.anchored_at.jumps != now.jumps
+        )
 
     def forget_position(self) -> None:
         """A node has refused the position, so the list must be read."""
-        self.position, self.is_listed = None, False
+        self.position, self.has_complete_list = None, False
 
-    def _event(self, event: Event, now: Reading, due: Due) -> None:
+    def _handle_event(self, event: Event, now: Reading, update: StreamUpdate) -> None:
         if (event.name == "hello") == (self.stream is not None):
             raise FeedError("a stream must have one hello, as its first event")
         if event.name in EVENTS:
-            self._known_event(event, Message(event.data), now, due)
+            self._dispatch_event(event, Message(event.data), now, update)
         elif event.name == "keys":
-            due.keys = True
+            update.keys = True
             self.core.keys_changed()
         if event.id is not None:
-            self._move_to(Position.read(event.id))
+            self._set_position(Position.read(event.id))
 
-    def _known_event(self, event: Event, message: Message, now: Reading, due: Due) -> None:
+    def _dispatch_event(self, event: Event, message: Message, now: Reading, update: StreamUpdate) -> None:
         if event.name == "hello":
-            self._hello(message, event.id is not None, now)
+            self._handle_hello(message, event.id is not None, now)
         elif event.name == "heartbeat":
-            due.beats += 1
+            update.heartbeats += 1
             freshness = message.freshness_fields()
-            self._reached(freshness.index, now)
-            due.renewed |= self._beat(freshness, now)
+            self._advance_index(freshness.index, now)
+            update.renewed |= self._renew_lease(freshness, now)
         elif event.name == "revocation":
             index, revocations = message.integer("index"), message.revocations()
-            if self._add(revocations, now):
-                self._news(index, now)
+            if self._store_revocations(revocations, now):
+                self._record_pending(index, now)
             else:
-                self._must_reach = max(index, self._must_reach)
+                self._min_list_index = max(index, self._min_list_index)
         elif event.name == "confirm":
             index = message.integer("index")
-            self._news(index, now)
+            self._record_pending(index, now)
             if self.stream:
                 self.stream.confirm = max(index, self.stream.confirm)
-            due.confirm = index if self.is_listed else None
+            update.confirm = index if self.has_complete_list else None
         else:
-            due.resync = True
-            self._resync(message.position())
+            update.resync = True
+            self._handle_resync(message.position())
 
-    def _hello(self, message: Message, follows: bool, now: Reading) -> None:
+    def _handle_hello(self, message: Message, is_resumed: bool, now: Reading) -> None:
         freshness, cluster, nonce = message.freshness_fields(), message.text("cluster"), message.optional_text("nonce")
         subscriber, heartbeat_ms = message.text("subscriber"), message.integer("heartbeat_ms")
-        self._enter(cluster)
+        self._set_cluster(cluster)
         # Without an id, a resync follows: what came before this log index has not arrived here.
-        index = freshness.index if follows else 0
+        index = freshness.index if is_resumed else 0
         self.stream = Stream(subscriber, cluster, freshness.boot, heartbeat_ms, index, now.boot_us)
-        self.stream.anchored = self._redeem(nonce, freshness, now)
-        self._beat(freshness, now)
+        self.stream.anchored_at = self._redeem_nonce(nonce, freshness, now)
+        self._renew_lease(freshness, now)
 
-    def _beat(self, freshness: FreshnessFields, now: Reading) -> bool:
+    def _renew_lease(self, freshness: FreshnessFields, now: Reading) -> bool:
         """Renews the lease if the heartbeat gives one. Returns whether the verifier is fresh by it."""
         self.core.set_time(freshness.now_ms, now.boot_us)
-        lease = self._anchors.lease(freshness, now) if self.is_listed else None
+        lease = self._anchors.lease(freshness, now) if self.has_complete_list else None
         if lease is None:
             return False
         self.core.renew(lease, now)
@@ -244,53 +246,53 @@ class Tracker:
             self.stream.renewed_us = now.boot_us
         return is_fresh
 
-    def _add(self, revocations: list[Revocation], now: Reading) -> bool:
+    def _store_revocations(self, revocations: list[Revocation], now: Reading) -> bool:
         """Stores revocations, and ends their watches. Returns ``False`` if there was no room."""
         try:
             for revocation in revocations:
                 self.core.revocations.add(revocation, now.boot_us)
         except FullError:
-            self.is_listed, self.is_full = False, True
-        self.watches.revoked(revocations)
+            self.has_complete_list, self.is_full = False, True
+        self.watches.end_revoked(revocations)
         return not self.is_full
 
-    def _reached(self, index: int, now: Reading) -> None:
+    def _advance_index(self, index: int, now: Reading) -> None:
         """Everything up to this log index is in force here."""
         if self.stream and index > self.stream.index:
             self.stream.index, self.stream.since_us = index, now.boot_us
 
-    def _news(self, index: int, now: Reading) -> None:
-        self._reached(index, now)
+    def _record_pending(self, index: int, now: Reading) -> None:
+        self._advance_index(index, now)
         if self.stream:
-            self.stream.news = max(index, self.stream.news)
+            self.stream.pending_index = max(index, self.stream.pending_index)
 
-    def _resync(self, position: Position) -> None:
+    def _handle_resync(self, position: Position) -> None:
         if self.stream is None or position.cluster != self.stream.cluster:
             raise FeedError("a resync is from a different cluster")
-        self.core.doubt_time()
-        self._asked.clear()
-        self.position, self._listing, self.cursor, self.is_listed = None, None, None, False
-        self._must_reach = max(position.index, self._must_reach)
+        self.core.allow_time_reset()
+        self._pending_nonces.clear()
+        self.position, self._list_cluster, self.cursor, self.has_complete_list = None, None, None, False
+        self._min_list_index = max(position.index, self._min_list_index)
 
-    def _move_to(self, position: Position) -> None:
+    def _set_position(self, position: Position) -> None:
         if self.stream is None or position.cluster != self.stream.cluster:
             raise FeedError("an event ID is from a different cluster")
         self.position = position
 
-    def _enter(self, cluster: str) -> None:
+    def _set_cluster(self, cluster: str) -> None:
         """The next messages come from this cluster. What was known of another is deleted."""
-        known, self._cluster = self._cluster, cluster
-        if known in (None, cluster):
+        previous, self._cluster = self._cluster, cluster
+        if previous in (None, cluster):
             return
         self.core.clear()
-        self.position, self._listing, self.cursor = None, None, None
-        self.is_listed, self.is_full, self._must_reach = False, False, 0
+        self.position, self._list_cluster, self.cursor = None, None, None
+        self.has_complete_list, self.is_full, self._min_list_index = False, False, 0
         self.watches.end_all("session_revoked")
 
-    def _redeem(self, nonce: str | None, freshness: FreshnessFields, now: Reading) -> Reading | None:
+    def _redeem_nonce(self, nonce: str | None, freshness: FreshnessFields, now: Reading) -> Reading | None:
         """Stores an anchor if the response echoes an open nonce. Returns when the request left."""
-        asked = self._asked.pop(nonce or "", None)
-        if asked is None or asked.jumps != now.jumps:
+        sent_at = self._pending_nonces.pop(nonce or "", None)
+        if sent_at is None or sent_at.jumps != now.jumps:
             return None
-        self._anchors.add(Anchor(asked, freshness.boot, freshness.t_ms))
-        return asked
+        self._anchors.add(Anchor(sent_at, freshness.boot, freshness.t_ms))
+        return sent_at

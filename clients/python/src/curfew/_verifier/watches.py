@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, NamedTuple
 
-from .jwt import Claims, change_of
+from .jwt import Claims, change_index
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -26,7 +26,7 @@ class Watch(NamedTuple):
 def claims_of(session: VerifiedSession) -> Claims:
     """The claims needed for a revocation lookup."""
     claims = session.claims
-    change, expires_ms = change_of(claims), claims["exp"] * 1000
+    change, expires_ms = change_index(claims), claims["exp"] * 1000
     return Claims(claims, session.user_id, session.session_id, claims["rev"], change, session.kid, 0, expires_ms)
 
 
@@ -36,51 +36,53 @@ class Watches:
     def __init__(self, core: Core) -> None:
         self._core = core
         self._lock = threading.Lock()
-        self._next = 0
+        self._next_id = 0
         self._watches: dict[int, Watch] = {}
-        self._of_session: dict[str, set[int]] = {}
-        self._of_user: dict[str, set[int]] = {}
+        self._by_session: dict[str, set[int]] = {}
+        self._by_user: dict[str, set[int]] = {}
         self._ended: list[tuple[Watch, str]] = []
 
     def add(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
         """Begins a watch; returns what ends it. The caller must then call what :meth:`take_ended` returns."""
         claims = claims_of(session)
         with self._lock:
-            number = self._next
-            self._next += 1
-            self._watches[number] = Watch(claims, callback)
-            self._of_session.setdefault(session.session_id, set()).add(number)
-            self._of_user.setdefault(session.user_id, set()).add(number)
+            watch_id = self._next_id
+            self._next_id += 1
+            self._watches[watch_id] = Watch(claims, callback)
+            self._by_session.setdefault(session.session_id, set()).add(watch_id)
+            self._by_user.setdefault(session.user_id, set()).add(watch_id)
             # Look for revocations only now: one that arrives later finds the watch.
-            self._end([number])
-            if number in self._watches and session.kid not in self._core.keys:
-                self._ended.append((self._take(number), "token_invalid"))  # another cluster, or a very old JWT
-        return lambda: self._drop(number)
+            self._end_if_revoked([watch_id])
+            if watch_id in self._watches and session.kid not in self._core.keys:
+                self._ended.append((self._take(watch_id), "token_invalid"))  # another cluster, or a very old JWT
+        return lambda: self._cancel(watch_id)
 
-    def revoked(self, revocations: Iterable[Revocation]) -> None:
+    def end_revoked(self, revocations: Iterable[Revocation]) -> None:
         """Ends the watches that these revocations end. The revocations must be stored already."""
         with self._lock:
             if not self._watches:
                 return
             for revocation in revocations:
                 if revocation.scope == "session":
-                    self._end(self._of_session.get(revocation.name, ()))
+                    self._end_if_revoked(self._by_session.get(revocation.name, ()))
                 elif revocation.scope == "user":
-                    self._end(self._of_user.get(revocation.name, ()))
+                    self._end_if_revoked(self._by_user.get(revocation.name, ()))
                 elif revocation.scope != "change":
-                    self._end(self._watches)
+                    self._end_if_revoked(self._watches)
 
-    def fill_gap(self, now: Reading) -> None:
+    def end_expired(self, now: Reading) -> None:
         """Ends the watches whose JWT has expired: after a gap, the list may lack the revocations of these."""
         now_ms = self._core.now_ms(now)
         with self._lock:
-            for number in [it for it, watch in self._watches.items() if watch.claims.not_after_ms <= now_ms]:
-                self._ended.append((self._take(number), "token_invalid"))
+            for watch_id in [
+                watch_id for watch_id, watch in self._watches.items() if watch.claims.not_after_ms <= now_ms
+            ]:
+                self._ended.append((self._take(watch_id), "token_invalid"))
 
     def end_all(self, code: str) -> None:
         """Ends all watches."""
         with self._lock:
-            self._ended.extend((self._take(number), code) for number in list(self._watches))
+            self._ended.extend((self._take(watch_id), code) for watch_id in list(self._watches))
 
     def clear(self) -> None:
         """Ends all watches without a call."""
@@ -95,21 +97,21 @@ class Watches:
             ended, self._ended = self._ended, []
         return [(watch.callback, code) for watch, code in ended]
 
-    def _end(self, numbers: Iterable[int]) -> None:
-        for number in list(numbers):
-            code = self._core.ended(self._watches[number].claims)
+    def _end_if_revoked(self, watch_ids: Iterable[int]) -> None:
+        for watch_id in list(watch_ids):
+            code = self._core.revocation_code(self._watches[watch_id].claims)
             if code is not None:
-                self._ended.append((self._take(number), code))
+                self._ended.append((self._take(watch_id), code))
 
-    def _take(self, number: int) -> Watch:
-        watch = self._watches.pop(number)
-        for index, name in ((self._of_session, watch.claims.session_id), (self._of_user, watch.claims.user_id)):
-            index[name].discard(number)
+    def _take(self, watch_id: int) -> Watch:
+        watch = self._watches.pop(watch_id)
+        for index, name in ((self._by_session, watch.claims.session_id), (self._by_user, watch.claims.user_id)):
+            index[name].discard(watch_id)
             if not index[name]:
                 del index[name]
         return watch
 
-    def _drop(self, number: int) -> None:
+    def _cancel(self, watch_id: int) -> None:
         with self._lock:
-            if number in self._watches:
-                self._take(number)
+            if watch_id in self._watches:
+                self._take(watch_id)

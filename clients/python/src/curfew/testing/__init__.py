@@ -41,15 +41,15 @@ class StandIn:
 
     def __init__(self) -> None:
         self._routes = Routes()
-        self._outer: Routes | None = None
+        self._previous: Routes | None = None
 
     def __enter__(self) -> Self:
         self._routes = Routes()
-        self._outer, _process.stand_in = _process.stand_in, self._routes
+        self._previous, _process.fake_cluster = _process.fake_cluster, self._routes
         return self
 
     def __exit__(self, *_: object) -> None:
-        _process.stand_in = self._outer
+        _process.fake_cluster = self._previous
 
     def login(
         self,
@@ -66,16 +66,16 @@ class StandIn:
         ``members`` are the options of :meth:`curfew.Client.start`, such as ``ttl_seconds``. With ``rotation``, the
         cookie only refreshes the session, so send :attr:`Login.headers` with other requests.
         """
-        if _process.stand_in is not self._routes:
+        if _process.fake_cluster is not self._routes:
             raise RuntimeError("this StandIn is not active; use it in a `with` block")
-        verified = [{"method": it} if isinstance(it, str) else dict(it) for it in factors]
+        verified = [{"method": factor} if isinstance(factor, str) else dict(factor) for factor in factors]
         body = {"user_id": user_id, "claims": dict(claims or {}), "factors": verified, **members}
         if rotation:
             body.update(rotation=True, attributes={**members.get("attributes", {}), DELIVERY_ATTRIBUTE: rotation})
         with self._routes.store.lock:
             record = self._routes.start_session(body, None)
         if client is not None and rotation != "body":
-            _give_cookie(client, record.token)
+            _set_cookie(client, record.token)
         return Login(user_id, record.session["session_id"], record, self._routes)
 
     def revoke(self, user_id: str) -> None:
@@ -91,7 +91,7 @@ class StandIn:
         """The active sessions of a user, oldest first."""
         store = self._routes.store
         with store.lock:
-            return [it.shown() for it in store.of_user(user_id) if it.is_active]
+            return [record.shown() for record in store.of_user(user_id) if record.is_active]
 
     @property
     def is_available(self) -> bool:
@@ -147,7 +147,7 @@ def install() -> StandIn:
     return StandIn().__enter__()
 
 
-def _give_cookie(client: Any, token: str) -> None:
+def _set_cookie(client: Any, token: str) -> None:
     """The cookie replaces that of an earlier login, whatever name the application has given it."""
     if hasattr(client, "base_url"):  # httpx. Its jar adds .local to a host without a dot.
         host = client.base_url.host
@@ -178,5 +178,5 @@ def _drop_tokens(cookies: dict[Any, Any]) -> None:
 
 
 def _drop_tokens_from_jar(jar: CookieJar) -> None:
-    for cookie in [it for it in jar if _is_token(it.value or "")]:
+    for cookie in [cookie for cookie in jar if _is_token(cookie.value or "")]:
         jar.clear(cookie.domain, cookie.path, cookie.name)

@@ -46,8 +46,8 @@ class Feeds:
     def sign(self, claims: dict[str, Any]) -> str:
         """A JWT with these claims."""
         parts = ({"alg": "EdDSA", "typ": "at+jwt", "kid": KID}, claims)
-        signed = ".".join(encode(json.dumps(part).encode()) for part in parts)
-        return f"{signed}.{encode(self._key.sign(signed.encode()))}"
+        signing_input = ".".join(encode(json.dumps(part).encode()) for part in parts)
+        return f"{signing_input}.{encode(self._key.sign(signing_input.encode()))}"
 
     def read(self, jwt: str) -> dict[str, Any] | None:
         """The claims of a JWT, if this key has signed it."""
@@ -60,14 +60,14 @@ class Feeds:
     def open(self, settings: Settings) -> Feed:
         """The state of a verifier that knows everything."""
         feed = Feed(dataclasses.replace(settings, issuer=ISSUER), _Clocks())
-        public = encode(self._key.public_key().public_bytes_raw())
-        jwks = {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": KID, "x": public}]}
+        public_key = encode(self._key.public_key().public_bytes_raw())
+        jwks = {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": KID, "x": public_key}]}
         feed.core.set_keys(json.dumps(jwks).encode(), 1 << 62)  # An unknown key is no reason for another fetch.
-        feed.trouble = "the fake cluster is unavailable"
+        feed.last_error = "the fake cluster is unavailable"
         with self._lock:
             self.audiences.add(settings.audience)
             self._feeds.add(feed)
-            self._tell(feed, self._revocations)
+            self._update_feed(feed, self._revocations)
         return feed
 
     def publish(self, revocation: Revocation) -> None:
@@ -75,21 +75,21 @@ class Feeds:
         with self._lock:
             self._revocations.append(revocation)
             for feed in list(self._feeds):
-                self._tell(feed, [revocation])
+                self._update_feed(feed, [revocation])
 
     def set_available(self, is_available: bool) -> None:
         """Gives all verifiers a lease, or takes it."""
         with self._lock:
             self.is_available = is_available
             for feed in list(self._feeds):
-                self._tell(feed, [])
+                self._update_feed(feed, [])
 
-    def _tell(self, feed: Feed, revocations: list[Revocation]) -> None:
+    def _update_feed(self, feed: Feed, revocations: list[Revocation]) -> None:
         for revocation in revocations:
             feed.core.revocations.add(revocation, feed.clocks.read().boot_us)
         feed.core.lease = ENDLESS if self.is_available and not feed.is_closed else NO_LEASE
-        feed.watches.revoked(revocations)
-        feed.call_watches()
+        feed.watches.end_revoked(revocations)
+        feed.run_watch_callbacks()
         feed.notify()
 
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from .._typing import Self
 
 _START_SECONDS_MAX = 60
-_START_TRIES = 3
+_START_ATTEMPTS = 3
 _LOG_CHARACTERS_SHOWN = 3000
 
 # Each line on standard input is the id of the node's process, or empty. The input ends when the test's process dies.
@@ -51,7 +51,7 @@ def start_node(
         FileNotFoundError: The binary was not found.
         RuntimeError: The node failed to start. The message includes the end of its log.
     """
-    if _process.stand_in is not None:
+    if _process.fake_cluster is not None:
         raise RuntimeError("a StandIn is active, so no client would reach the node; start the node outside of it")
     return start_nodes(1, redis=redis, program=program, settings=settings)[0]
 
@@ -71,11 +71,11 @@ class RunningNode:
         self.api_key = environment["CURFEW_ROOT_KEY"]
         self.redis_url = f"redis://:{self.api_key}@127.0.0.1:{ports['redis']}" if "redis" in ports else None
         self._sentinel = f"127.0.0.1:{ports['sentinel']}" if "sentinel" in ports else ""
-        self._program, self._admin_port, self._environment = program, ports["admin"], environment
-        self._folder = Path(tempfile.mkdtemp(prefix="curfew-node-"))
+        self._binary, self._admin_port, self._environment = program, ports["admin"], environment
+        self._directory = Path(tempfile.mkdtemp(prefix="curfew-node-"))
         self._process: subprocess.Popen[bytes] | None = None
         self._watchdog = subprocess.Popen(  # noqa: S603
-            ["/bin/sh", "-c", _WATCHDOG, self._folder],
+            ["/bin/sh", "-c", _WATCHDOG, self._directory],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
@@ -117,7 +117,7 @@ class RunningNode:
         """Kills the node, and keeps its data."""
         if self._process is not None:
             self._process.kill()
-            self._tell_watchdog("")
+            self._notify_watchdog("")
             self._process.wait()
             self._process = None
 
@@ -133,30 +133,30 @@ class RunningNode:
         if self._watchdog.returncode is None:
             with self._watchdog:
                 self._watchdog.kill()
-            shutil.rmtree(self._folder)
+            shutil.rmtree(self._directory)
 
     def _spawn(self) -> None:
-        with (self._folder / "log").open("wb") as log:
+        with (self._directory / "log").open("wb") as log:
             self._process = subprocess.Popen(  # noqa: S603
-                [self._program, "serve", "--data-dir", self._folder / "data"],
+                [self._binary, "serve", "--data-dir", self._directory / "data"],
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
-        self._tell_watchdog(str(self._process.pid))
+        self._notify_watchdog(str(self._process.pid))
 
-    def _tell_watchdog(self, line: str) -> None:
+    def _notify_watchdog(self, line: str) -> None:
         if self._watchdog.stdin is not None:
             self._watchdog.stdin.write(f"{line}\n".encode())
 
     def _is_ready(self) -> bool:
         if self._process is not None and self._process.poll() is not None:
-            raise self._failure(f"exited with status {self._process.returncode}")
+            raise self._startup_error(f"exited with status {self._process.returncode}")
         # The node of another test may have taken the port. It does not know this key.
-        return self._answers("/readyz") and self._answers("/admin/v1/policy")
+        return self._responds_ok("/readyz") and self._responds_ok("/admin/v1/policy")
 
-    def _answers(self, path: str) -> bool:
+    def _responds_ok(self, path: str) -> bool:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._admin_port, timeout=5)) as connection:
             try:
                 connection.request("GET", path, headers={"Authorization": f"Bearer {self.api_key}"})
@@ -164,9 +164,9 @@ class RunningNode:
             except (OSError, http.client.HTTPException):
                 return False
 
-    def _failure(self, what: str) -> RuntimeError:
-        log = (self._folder / "log").read_text(errors="replace")[-_LOG_CHARACTERS_SHOWN:]
-        return RuntimeError(f"the node {self._program} {what}. Its log:\n{log}")
+    def _startup_error(self, problem: str) -> RuntimeError:
+        log = (self._directory / "log").read_text(errors="replace")[-_LOG_CHARACTERS_SHOWN:]
+        return RuntimeError(f"the node {self._binary} {problem}. Its log:\n{log}")
 
 
 def start_nodes(
@@ -177,22 +177,25 @@ def start_nodes(
     settings: Mapping[str, str] | None = None,
 ) -> list[RunningNode]:
     """Like :func:`start_node`, for nodes that form a cluster. The caller stops each of them."""
-    path, tries = _find_program(program), 0
+    path, attempts = _find_binary(program), 0
     while True:
-        tries += 1
+        attempts += 1
         try:
             return _start_on_free_ports(count, path, redis, settings or {})
         except RuntimeError as error:
             # Another process can take a free port before the node does.
-            if "in use" not in str(error) or tries == _START_TRIES:
+            if "in use" not in str(error) or attempts == _START_ATTEMPTS:
                 raise
 
 
-def _start_on_free_ports(count: int, program: str, redis: bool, settings: Mapping[str, str]) -> list[RunningNode]:
+def _start_on_free_ports(count: int, binary: str, redis: bool, settings: Mapping[str, str]) -> list[RunningNode]:
     listeners = ["api", "admin", "peer", *(["redis", "sentinel"] if redis else [])]
     free = free_ports(count * len(listeners))
-    members = {number: {name: free.pop() for name in listeners} for number in range(1, count + 1)}
-    peers = (f'{{id={n},peer="127.0.0.1:{it["peer"]}",api="127.0.0.1:{it["api"]}"}}' for n, it in members.items())
+    members = {node_id: {name: free.pop() for name in listeners} for node_id in range(1, count + 1)}
+    peers = (
+        f'{{id={node_id},peer="127.0.0.1:{ports["peer"]}",api="127.0.0.1:{ports["api"]}"}}'
+        for node_id, ports in members.items()
+    )
     shared = {
         **{name: value for name, value in os.environ.items() if not name.startswith("CURFEW_")},
         "CURFEW_ROOT_KEY": f"cfk_{secrets.token_hex(24)}",
@@ -203,9 +206,9 @@ def _start_on_free_ports(count: int, program: str, redis: bool, settings: Mappin
     }
     with contextlib.ExitStack() as on_failure:
         nodes = []
-        for number, ports in members.items():
-            own = {f"CURFEW__{name.upper()}__LISTEN": f"127.0.0.1:{port}" for name, port in ports.items()}
-            node = RunningNode(program, ports, {**shared, **own, "CURFEW__NODE__ID": str(number)})
+        for node_id, ports in members.items():
+            addresses = {f"CURFEW__{name.upper()}__LISTEN": f"127.0.0.1:{port}" for name, port in ports.items()}
+            node = RunningNode(binary, ports, {**shared, **addresses, "CURFEW__NODE__ID": str(node_id)})
             nodes.append(on_failure.enter_context(node))
             node._spawn()
         _wait_until_ready(nodes)
@@ -217,7 +220,7 @@ def _wait_until_ready(nodes: list[RunningNode]) -> None:
     deadline = time.monotonic() + _START_SECONDS_MAX
     while waiting := [node for node in nodes if not node._is_ready()]:
         if time.monotonic() > deadline:
-            raise waiting[0]._failure(f"is not ready after {_START_SECONDS_MAX} s")
+            raise waiting[0]._startup_error(f"is not ready after {_START_SECONDS_MAX} s")
         time.sleep(0.02)
 
 
@@ -228,18 +231,18 @@ def free_ports(count: int) -> list[int]:
         return [server.getsockname()[1] for server in servers]
 
 
-def _find_program(option: str | os.PathLike[str] | None) -> str:
-    named = os.fspath(option) if option is not None else os.environ.get("CURFEW_BIN") or None
-    if named is not None:
-        if found := shutil.which(named):
-            return os.path.abspath(found)
-        raise FileNotFoundError(f"{'CURFEW_BIN' if option is None else '`program`'} is not an executable: {named}")
+def _find_binary(option: str | os.PathLike[str] | None) -> str:
+    configured = os.fspath(option) if option is not None else os.environ.get("CURFEW_BIN") or None
+    if configured is not None:
+        if path := shutil.which(configured):
+            return os.path.abspath(path)
+        raise FileNotFoundError(f"{'CURFEW_BIN' if option is None else '`program`'} is not an executable: {configured}")
     with contextlib.suppress(importlib.metadata.PackageNotFoundError):
         for file in importlib.metadata.files("curfew-server") or []:
             if file.name == "curfew":
                 return os.path.abspath(file.locate())
-    if found := shutil.which("curfew"):
-        return found
+    if path := shutil.which("curfew"):
+        return path
     raise FileNotFoundError(
         "the curfew binary is missing. Run `pip install ./curfew_server-*.whl` with the wheel from a release "
         "(see Curfew's docs/run/install.md), or set CURFEW_BIN to the path of the binary. "

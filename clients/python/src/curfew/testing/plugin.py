@@ -15,5 +15,5 @@ if TYPE_CHECKING:
 @pytest.fixture
 def curfew() -> Iterator[StandIn]:
     """A Curfew cluster in memory, without sessions: ``curfew.login("ada", client)``."""
-    with StandIn() as stand_in:
-        yield stand_in
+    with StandIn() as fake_cluster:
+        yield fake_cluster

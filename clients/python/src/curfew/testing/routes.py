@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from .._calls import check_id_token, error_of
+from .._calls import check_id_token, error_from_response
 from .._http import Response
 from ..errors import CurfewError, Unavailable
 from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
@@ -54,17 +54,17 @@ class Routes:
         if not self.store.feeds.is_available:
             raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
-        given = {**dict(parse_qsl(query)), **json.loads(body or b"{}")}
-        members = {name: value for name, value in given.items() if value is not None}
+        raw_fields = {**dict(parse_qsl(query)), **json.loads(body or b"{}")}
+        fields = {name: value for name, value in raw_fields.items() if value is not None}
         for pattern, route in _ROUTES.items():
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
-                    return route(self, Asked(unquote("".join(match.groups())), members, call.bearer, audience))
-        raise _lacking(f"{call.method} {path}")
+                    return route(self, Asked(unquote("".join(match.groups())), fields, call.bearer, audience))
+        raise _unsupported_error(f"{call.method} {path}")
 
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
         """Checks the members, and stores the session."""
-        _check(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
+        _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
         check_id_token(members)
         if "id_token" in members and "user_id" not in members:
             raise _problem(400, "invalid_field", "id_token is for a login; send it with user_id")
@@ -82,36 +82,36 @@ class Routes:
             "started_at": now,
             "expires_at": moment(min(ttl_seconds, ACTING_SECONDS) if "actor" in members else ttl_seconds, now),
             "attributes": members.get("attributes", {}),
-            "factors": [_factor(it) for it in members.get("factors", ())],
+            "factors": [_factor(factor) for factor in members.get("factors", ())],
             "claims": members.get("claims", {}),
             "audience": members.get("audience", [audience or default_audience()]),
             "version": 1,
             "rotation": bool(members.get("rotation")),
         }
         if actor := members.get("actor"):
-            staff = self._active(actor).session
+            staff = self._find_active_session(actor).session
             session["actor"] = {
                 "user_id": staff["user_id"],
                 "session_id": staff["session_id"],
                 "reason": actor["reason"],
             }
-        if earlier := self.store.find({"session_token": members.get("replaces_token")}):
-            self.store.end([earlier], REPLACED)
+        if previous := self.store.find({"session_token": members.get("replaces_token")}):
+            self.store.end([previous], REPLACED)
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
         record.issue_token(members.get("session_token"))
         record.touch()
         self.store.records[session["session_id"]] = record
         return record
 
-    def _start(self, asked: Asked) -> Any:
-        record = self.start_session(asked.members, asked.audience)
-        return {**self._with_jwt(record, asked), **record.token_field()}
+    def _start(self, request: Asked) -> Any:
+        record = self.start_session(request.members, request.audience)
+        return {**self._with_jwt(record, request), **record.token_field()}
 
-    def _refresh(self, asked: Asked) -> Any:
-        token = _check(asked.members, ["refresh_token"]).get("refresh_token")
+    def _refresh(self, request: Asked) -> Any:
+        token = _validate_fields(request.members, ["refresh_token"]).get("refresh_token")
         if not is_refresh_token(token):
             raise _problem(401, "token_invalid", "the refresh token is malformed")
-        record = _require_active(self._known({"session_token": token}, 401))
+        record = _require_active(self._find_session({"session_token": token}, 401))
         try:
             successor = record.rotation and record.rotation.refresh(token)
         except TokenReused:
@@ -119,20 +119,20 @@ class Routes:
             detail = "the refresh token was reused, so the session was revoked"
             raise _problem(401, "refresh_token_reused", detail) from None
         record.touch()
-        return {**self._with_jwt(record, asked), **({"refresh_token": successor} if successor else {})}
+        return {**self._with_jwt(record, request), **({"refresh_token": successor} if successor else {})}
 
-    def _authenticate(self, asked: Asked) -> Any:
-        members = _check(asked.members, AuthenticateRequest.__annotations__)
-        record = self._active(members)
+    def _authenticate(self, request: Asked) -> Any:
+        fields = _validate_fields(request.members, AuthenticateRequest.__annotations__)
+        record = self._find_active_session(fields)
         if record.rotation:
-            self._require_current(record, members["session_jwt"])
-        if not Guard(members.get("required_acr"), members.get("max_factor_age_seconds")).is_met_by(
+            self._require_current(record, fields["session_jwt"])
+        if not Guard(fields.get("required_acr"), fields.get("max_factor_age_seconds")).is_met_by(
             record.login_claims(), time.time
         ):
             raise _problem(401, "reauthentication_required", "the user must verify a factor")
         record.touch()
-        record.session["expires_at"] = max(record.session["expires_at"], moment(members.get("extend_seconds", 0)))
-        return self._with_jwt(record, asked, members["session_jwt"] if record.rotation else None)
+        record.session["expires_at"] = max(record.session["expires_at"], moment(fields.get("extend_seconds", 0)))
+        return self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
 
     def _require_current(self, record: Record, jwt: str) -> None:
         """A rotating session's JWT is validated but never renewed."""
@@ -142,78 +142,91 @@ class Routes:
         if claims.get("curfew_change", 0) < record.change:
             raise _problem(401, "session_changed", "the session has changed; use the refresh token")
 
-    def _get(self, asked: Asked) -> Any:
-        return {"session": self._known({"session_id": asked.name}).shown()}
+    def _get(self, request: Asked) -> Any:
+        return {"session": self._find_session({"session_id": request.name}).shown()}
 
-    def _list(self, asked: Asked) -> Any:
-        records = [it for it in self.store.of_user(asked.name) if it.is_active or asked.members.get("status") == "all"]
-        return {"sessions": [it.shown() for it in records], "next_cursor": None}
+    def _list(self, request: Asked) -> Any:
+        records = [
+            record
+            for record in self.store.of_user(request.name)
+            if record.is_active or request.members.get("status") == "all"
+        ]
+        return {"sessions": [record.shown() for record in records], "next_cursor": None}
 
-    def _change(self, asked: Asked) -> Any:
-        members, record = _check(asked.members, ChangeRequest.__annotations__), self._known({"session_id": asked.name})
+    def _change(self, request: Asked) -> Any:
+        fields, record = (
+            _validate_fields(request.members, ChangeRequest.__annotations__),
+            self._find_session({"session_id": request.name}),
+        )
         if not record.is_active:
             raise _problem(409, "session_ended", "the session has ended")
         session, rotated = record.session, {}
         for name in ("claims", "attributes"):
-            session[name] = _merged(session[name], members.get(name, {}))
+            session[name] = _merge_patch(session[name], fields.get(name, {}))
         session["version"] += 1
-        if "add_factor" in members:
-            session["factors"].append(_factor(members["add_factor"]))
+        if "add_factor" in fields:
+            session["factors"].append(_factor(fields["add_factor"]))
             record.issue_token()
             rotated = record.token_field()
-        if members.get("apply") == "now":
+        if fields.get("apply") == "now":
             self.store.publish("change", record)
             record.change = self.store.index
         return {"session": record.shown(), **rotated}
 
-    def _revoke(self, asked: Asked) -> Any:
-        members = _check(asked.members, RevokeRequest.__annotations__)
-        if "user_id" in members:
-            spared = self.store.records.get(members.get("except_session_id", ""))
-            records = [it for it in self.store.of_user(members["user_id"]) if it is not spared]
+    def _revoke(self, request: Asked) -> Any:
+        fields = _validate_fields(request.members, RevokeRequest.__annotations__)
+        if "user_id" in fields:
+            exempt = self.store.records.get(fields.get("except_session_id", ""))
+            records = [record for record in self.store.of_user(fields["user_id"]) if record is not exempt]
         else:
-            record = self.store.find({"session_id": asked.name, **members})
+            record = self.store.find({"session_id": request.name, **fields})
             records = [record] if record else []
-        return self.store.end(records, members.get("reason"))
+        return self.store.end(records, fields.get("reason"))
 
-    def _explain(self, asked: Asked) -> Any:
-        session = self._known(asked.members).shown()
+    def _explain(self, request: Asked) -> Any:
+        session = self._find_session(request.members).shown()
         return {name: session[name] for name in ("session_id", "user_id", "status", "revoked") if name in session}
 
-    def _devices(self, asked: Asked) -> Any:
-        own, others = self._own_and_others(asked)
-        return {"devices": [_device(it.session, is_current=it is own) for it in (own, *others)]}
+    def _devices(self, request: Asked) -> Any:
+        current, others = self._current_and_other_sessions(request)
+        return {"devices": [_device(record.session, is_current=record is current) for record in (current, *others)]}
 
-    def _end_devices(self, asked: Asked) -> Any:
-        own, others = self._own_and_others(asked)
-        named = [it for it in (own, *others) if it.session["session_id"] == asked.members.get("session_id")]
-        return self.store.end(others if asked.members.get("others") else named, "ended by the user")
+    def _end_devices(self, request: Asked) -> Any:
+        current, others = self._current_and_other_sessions(request)
+        selected = [
+            record for record in (current, *others) if record.session["session_id"] == request.members.get("session_id")
+        ]
+        return self.store.end(others if request.members.get("others") else selected, "ended by the user")
 
     def _metadata(self, _: Asked) -> Any:
         return {"issuer": ISSUER}
 
-    def _own_and_others(self, asked: Asked) -> tuple[Record, list[Record]]:
-        own = self._active({"session_token": asked.bearer})
-        return own, [it for it in self.store.of_user(own.session["user_id"]) if it.is_active and it is not own]
+    def _current_and_other_sessions(self, request: Asked) -> tuple[Record, list[Record]]:
+        current = self._find_active_session({"session_token": request.bearer})
+        return current, [
+            record
+            for record in self.store.of_user(current.session["user_id"])
+            if record.is_active and record is not current
+        ]
 
-    def _with_jwt(self, record: Record, asked: Asked, jwt: str | None = None) -> dict[str, Any]:
+    def _with_jwt(self, record: Record, request: Asked, jwt: str | None = None) -> dict[str, Any]:
         if record.session["user_id"] is None:
             return {"session": record.shown()}
-        jwt = jwt or self.store.sign(record, asked.audience)
+        jwt = jwt or self.store.sign(record, request.audience)
         seconds = (self.store.feeds.read(jwt) or {})["exp"] - seconds_of(moment())
         return {"session": record.shown(), "session_jwt": jwt, "jwt_expires_at": moment(seconds)}
 
-    def _known(self, credential: dict[str, Any], status: int = 404) -> Record:
+    def _find_session(self, credential: dict[str, Any], status: int = 404) -> Record:
         record = self.store.find(credential)
         if record is None:
             code = "token_invalid" if "session_jwt" in credential else "session_not_found"
             raise _problem(status, code, "there is no such session")
         return record
 
-    def _active(self, credential: dict[str, Any]) -> Record:
+    def _find_active_session(self, credential: dict[str, Any]) -> Record:
         if is_refresh_token(credential.get("session_token")):
             raise _problem(401, "token_invalid", "a refresh token is not a session token")
-        return _require_active(self._known(credential, 401))
+        return _require_active(self._find_session(credential, 401))
 
 
 _ROUTES = {
@@ -238,34 +251,34 @@ def _require_active(record: Record) -> Record:
     return record
 
 
-def _check(members: dict[str, Any], known: Iterable[str]) -> dict[str, Any]:
-    if unknown := members.keys() - set(known):
+def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str, Any]:
+    if unknown := fields.keys() - set(allowed):
         raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
-    if lacking := members.keys() & LACKING_MEMBERS:
-        raise _lacking(f"the field {min(lacking)}")
-    for name in filter(RESERVED_CLAIMS.fullmatch, members.get("claims", ())):
+    if unsupported := fields.keys() & LACKING_MEMBERS:
+        raise _unsupported_error(f"the field {min(unsupported)}")
+    for name in filter(RESERVED_CLAIMS.fullmatch, fields.get("claims", ())):
         raise _problem(400, "invalid_field", f"claims.{name} is reserved: Curfew sets this claim; use another name")
-    return members
+    return fields
 
 
-def _lacking(what: str) -> NotImplementedError:
-    return NotImplementedError(f"the fake cluster in curfew.testing does not support {what}; test with a real node")
+def _unsupported_error(feature: str) -> NotImplementedError:
+    return NotImplementedError(f"the fake cluster in curfew.testing does not support {feature}; test with a real node")
 
 
 def _problem(status: int, code: str, detail: str) -> CurfewError:
-    return error_of(Response(status, {}, b""), {"code": code, "detail": detail})
+    return error_from_response(Response(status, {}, b""), {"code": code, "detail": detail})
 
 
-def _factor(given: dict[str, str]) -> dict[str, str]:
-    return {"method": given["method"], "at": given.get("at") or moment()}
+def _factor(raw_fields: dict[str, str]) -> dict[str, str]:
+    return {"method": raw_fields["method"], "at": raw_fields.get("at") or moment()}
 
 
-def _merged(old: Any, patch: Any) -> Any:
+def _merge_patch(old: Any, patch: Any) -> Any:
     """A merge patch by RFC 7396."""
     if not isinstance(patch, dict):
         return patch
     old = old if isinstance(old, dict) else {}
-    merged = {**old, **{name: _merged(old.get(name), value) for name, value in patch.items()}}
+    merged = {**old, **{name: _merge_patch(old.get(name), value) for name, value in patch.items()}}
     return {name: value for name, value in merged.items() if name not in patch or value is not None}
 
 

@@ -54,8 +54,10 @@ class Record:
         """``active``, ``expired`` or ``revoked``."""
         if "revoked" in self.session:
             return "revoked"
-        ends = (self.session["expires_at"], self.session["idle_expires_at"])
-        return "expired" if any(end and seconds_of(end) <= time.time() for end in ends) else "active"
+        deadlines = (self.session["expires_at"], self.session["idle_expires_at"])
+        return (
+            "expired" if any(deadline and seconds_of(deadline) <= time.time() for deadline in deadlines) else "active"
+        )
 
     @property
     def is_active(self) -> bool:
@@ -74,9 +76,13 @@ class Record:
     def login_claims(self) -> dict[str, Any]:
         """The claims that say how strong and how old the login is."""
         factors = self.session["factors"]
-        methods = list(dict.fromkeys(it["method"] for it in factors))
-        levels = [name for name, ways in LEVELS.items() if any(set(it.split()) <= set(methods) for it in ways)]
-        newest = max((seconds_of(it["at"]) for it in factors), default=seconds_of(self.session["started_at"]))
+        methods = list(dict.fromkeys(factor["method"] for factor in factors))
+        levels = [
+            name
+            for name, combinations in LEVELS.items()
+            if any(set(combination.split()) <= set(methods) for combination in combinations)
+        ]
+        newest = max((seconds_of(factor["at"]) for factor in factors), default=seconds_of(self.session["started_at"]))
         return {"acr": levels[0] if levels else "aal1", "amr": methods, "auth_time": int(newest)}
 
 
@@ -91,12 +97,12 @@ class Store:
 
     def of_user(self, user_id: str) -> list[Record]:
         """The sessions of a user, oldest first."""
-        return [it for it in self.records.values() if it.session["user_id"] == user_id]
+        return [record for record in self.records.values() if record.session["user_id"] == user_id]
 
     def find(self, credential: dict[str, Any]) -> Record | None:
         """The session that ``session_id``, ``session_token`` or ``session_jwt`` names."""
         if token := credential.get("session_token"):
-            return next((it for it in self.records.values() if it.owns(token)), None)
+            return next((record for record in self.records.values() if record.owns(token)), None)
         if jwt := credential.get("session_jwt"):
             return self.records.get((self.feeds.read(jwt) or {}).get("sid", ""))
         return self.records.get(credential.get("session_id", ""))
@@ -104,8 +110,8 @@ class Store:
     def sign(self, record: Record, audience: str | None) -> str:
         """A JWT for the service that asks, or for all that are known."""
         session, now = record.session, int(time.time())
-        known = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
-        audiences = session["audience"] if record.has_audience else known
+        default_audiences = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
+        audiences = session["audience"] if record.has_audience else default_audiences
         claims = {
             **session["claims"],
             **record.login_claims(),
@@ -130,13 +136,20 @@ class Store:
 
     def end(self, records: list[Record], reason: str | None) -> dict[str, Any]:
         """Revokes sessions, and those in which their users act as others. Returns the response."""
-        active = [it for it in records if it.is_active]
+        active = [record for record in records if record.is_active]
         for record in active:
             self.publish("session", record)
             revoked = {"at": moment(), "by": "stand-in", "index": self.index, "reason": reason}
             record.session.update(revoked=revoked, ended_at=revoked["at"])
-            own = record.session["session_id"]
-            self.end([it for it in self.records.values() if it.session.get("actor", {}).get("session_id") == own], None)
+            session_id = record.session["session_id"]
+            self.end(
+                [
+                    other
+                    for other in self.records.values()
+                    if other.session.get("actor", {}).get("session_id") == session_id
+                ],
+                None,
+            )
         return {"revoked": len(active), "index": self.index, "position": f"00000000.{self.index}", "elapsed_ms": 0}
 
 
@@ -152,8 +165,10 @@ def new_token() -> str:
 
 def moment(after_seconds: float = 0, since: str | None = None) -> str:
     """A time as a node writes it."""
-    at = datetime.fromtimestamp((time.time() if since is None else seconds_of(since)) + after_seconds, timezone.utc)
-    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    timestamp = datetime.fromtimestamp(
+        (time.time() if since is None else seconds_of(since)) + after_seconds, timezone.utc
+    )
+    return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def seconds_of(text: str) -> float:

@@ -35,8 +35,8 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         is_page = request.method == "GET" and request.wants_html
         if login_url is not None and is_page and not isinstance(error, StepUpRequired):
             separator = "&" if "?" in login_url else "?"
-            place = f"{login_url}{separator}next={quote(request.path, safe='')}"
-            return Answer(303, headers={"Cache-Control": "no-store", "Location": place})
+            location = f"{login_url}{separator}next={quote(request.path, safe='')}"
+            return Answer(303, headers={"Cache-Control": "no-store", "Location": location})
         headers["WWW-Authenticate"] = challenge_for(error)
     elif isinstance(error, (Unavailable, Refused)):
         status = 503

@@ -62,8 +62,12 @@ class WebSettings:
     """The checked settings that need neither the environment nor an API key. They are taken out of ``options``."""
 
     def __init__(self, options: WebOptions) -> None:
-        self.trusted_origins = frozenset(map(_origin, _texts("trusted_origins", options.pop("trusted_origins", ()))))
-        self.cross_site_paths = frozenset(map(_path, _texts("cross_site_paths", options.pop("cross_site_paths", ()))))
+        self.trusted_origins = frozenset(
+            map(_normalize_origin, _string_list("trusted_origins", options.pop("trusted_origins", ())))
+        )
+        self.cross_site_paths = frozenset(
+            map(_validate_path, _string_list("cross_site_paths", options.pop("cross_site_paths", ())))
+        )
         self.cookie = SessionCookie(
             options.pop("cookie", None),
             options.pop("domain", None),
@@ -86,15 +90,15 @@ class Web(WebSettings):
     def __init__(self, **options: Unpack[WebOptions]) -> None:
         super().__init__(options)
         options.setdefault("timeout", TIMEOUT_SECONDS)
-        shared = cast("SettingsOptions", options)
-        settings = Settings.load(**shared)
+        client_options = cast("SettingsOptions", options)
+        settings = Settings.load(**client_options)
         self.audience = settings.audience
-        verifier = self.verifier = LazyVerifier(**shared)
+        verifier = self.verifier = LazyVerifier(**client_options)
         self._identifier = PerProcess(lambda: Identifier(verifier, settings))
         flights = Flights()
-        self.nodes = BlockingNodes(flights, shared)
-        self.async_nodes = AsyncNodes(flights, shared)
-        self._cut_warning = CutWarning()
+        self.nodes = BlockingNodes(flights, client_options)
+        self.async_nodes = AsyncNodes(flights, client_options)
+        self._truncation_warning = CutWarning()
 
     @property
     def identifier(self) -> Identifier:
@@ -115,36 +119,36 @@ class Web(WebSettings):
         """
         if nodes is self.nodes:
             self.verifier.wait_for_start()
-        self._cut_warning.check(request)
+        self._truncation_warning.check(request)
         state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
         state.retired_tokens = self.cookie.retired(request)
         if self.cookie.is_beyond_lax(request):
             # The cookie of development is always Lax.
-            state.tokens = {it: name for it, name in state.tokens.items() if self.cookie.is_of_development(name)}
+            state.tokens = {token: name for token, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []
-        await self._enter_by_cookie(state, nodes)
+        await self._authenticate_cookie(state, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
-            await self._enter_by_bearer(state, bearer, nodes)
+            await self._authenticate_bearer(state, bearer, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
             state.identity, state.by_cookie = None, False  # The path takes logins from any site.
         state.entered_at = time.monotonic()
         return state
 
-    async def _enter_by_cookie(self, state: LoginState, nodes: Nodes) -> None:
-        are_over = bool(state.tokens)
+    async def _authenticate_cookie(self, state: LoginState, nodes: Nodes) -> None:
+        all_ended = bool(state.tokens)
         for token, name in state.tokens.items():
             try:
                 state.identity = await self.identifier.by_token(nodes, token)
-            except TokenRefused as refused:
-                state.refused, are_over = refused, are_over and refused.is_over
+            except TokenRefused as rejection:
+                state.refused, all_ended = rejection, all_ended and rejection.is_over
             else:
                 state.by_cookie, state.refused, state.tokens = True, None, {token: name, **state.tokens}
                 state.extended_cookie = functools.partial(self._extended_cookie, state.request, token, name)
                 return
-        if are_over:
+        if all_ended:
             self.delete_cookie(state)
             state.is_tidying = True
 
@@ -160,19 +164,19 @@ class Web(WebSettings):
             return None
         return credential if is_session_token(credential) or await self.identifier.is_ours(nodes, credential) else None
 
-    async def _enter_by_bearer(self, state: LoginState, bearer: str, nodes: Nodes) -> None:
-        of_cookie = state.identity.session.session_id if state.identity else None
-        find = self.identifier.by_token if is_session_token(bearer) else self.identifier.by_jwt
+    async def _authenticate_bearer(self, state: LoginState, bearer: str, nodes: Nodes) -> None:
+        cookie_session_id = state.identity.session.session_id if state.identity else None
+        identify = self.identifier.by_token if is_session_token(bearer) else self.identifier.by_jwt
         identity: Identity | None = None
         try:
-            identity = await find(nodes, bearer)
-        except LoginRequired as refused:
-            is_outdated = refused.code in OUTDATED and not is_session_token(bearer)
-            if is_outdated and session_id_in(bearer) == of_cookie:
+            identity = await identify(nodes, bearer)
+        except LoginRequired as rejection:
+            is_outdated = rejection.code in OUTDATED and not is_session_token(bearer)
+            if is_outdated and session_id_in(bearer) == cookie_session_id:
                 return
-            state.refused, state.bearer = refused, bearer if is_outdated else None
+            state.refused, state.bearer = rejection, bearer if is_outdated else None
         else:
-            if identity.session.session_id == of_cookie:
+            if identity.session.session_id == cookie_session_id:
                 return
             state.refused, state.bearer = None, bearer
         state.identity, state.by_cookie, state.set_cookie = identity, False, None
@@ -192,10 +196,10 @@ class Web(WebSettings):
     def set_cookie(self, state: LoginState, token: str, max_age_seconds: int) -> None:
         """Has the response store a session token, and delete the cookie under its other names."""
         self.identifier.memory.login_at = time.monotonic()
-        for earlier in state.tokens.keys() - {token}:
-            self.identifier.cookie_ends.forget(key_of(earlier))
-        others = set(state.tokens.values()) - {self.cookie.name(state.request)}
-        state.deletions = [self.cookie.delete(state.request, name) for name in sorted(others)]
+        for previous_token in state.tokens.keys() - {token}:
+            self.identifier.cookie_ends.forget(key_of(previous_token))
+        other_names = set(state.tokens.values()) - {self.cookie.name(state.request)}
+        state.deletions = [self.cookie.delete(state.request, name) for name in sorted(other_names)]
         state.set_cookie, state.is_tidying = self.cookie.set(state.request, token, max_age_seconds), False
 
     def delete_cookie(self, state: LoginState) -> None:
@@ -205,16 +209,16 @@ class Web(WebSettings):
         state.is_tidying = False
 
 
-def _texts(setting: str, given: object) -> list[str]:
-    texts = list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [given]
-    if not all(isinstance(it, str) for it in texts):
+def _string_list(setting: str, option: object) -> list[str]:
+    values = list(option) if isinstance(option, Iterable) and not isinstance(option, str) else [option]
+    if not all(isinstance(value, str) for value in values):
         raise wrong_setting(f"{setting} must be a list of strings")
-    return cast("list[str]", texts)
+    return cast("list[str]", values)
 
 
-def _origin(given: str) -> str:
+def _normalize_origin(option: str) -> str:
     """An origin as browsers write it."""
-    origin = given.strip().rstrip("/").lower()
+    origin = option.strip().rstrip("/").lower()
     if origin == "null":
         logging.getLogger("curfew").warning(
             'any site can send the origin "null"; remove it from trusted_origins, and use cross_site_paths'
@@ -224,7 +228,7 @@ def _origin(given: str) -> str:
     return origin.removesuffix({"http": ":80", "https": ":443"}.get(origin.partition(":")[0], ""))
 
 
-def _path(given: str) -> str:
-    if not re.fullmatch(r"/[^?#*\s]*", given):
+def _validate_path(option: str) -> str:
+    if not re.fullmatch(r"/[^?#*\s]*", option):
         raise wrong_setting("cross_site_paths takes paths such as /callback, without a query string or *")
-    return given
+    return option

@@ -21,7 +21,7 @@ def refuse_unreachable_guards(*apps: object) -> None:
         if is_below_a_guard(view):
             raise wrong_setting(describe_guard_above_route(view))
         if dependant is not None:
-            _refuse_dependency_as_input(dependant)
+            _reject_dependency_as_input(dependant)
 
 
 def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
@@ -44,7 +44,7 @@ def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
                 yield from _routes(route.app, seen)
 
 
-def _refuse_dependency_as_input(dependant: Any) -> None:
+def _reject_dependency_as_input(dependant: Any) -> None:
     """FastAPI sees the ``UserId`` dependency only if it is the entire type. Otherwise the client supplies the value."""
     for field in (*dependant.path_params, *dependant.query_params, *dependant.body_params):
         if _has_dependency(field.field_info.annotation) or _has_dependency(field.field_info.default):
@@ -53,9 +53,9 @@ def _refuse_dependency_as_input(dependant: Any) -> None:
                 "write `name: UserId` or `name: Session`, with no `| None`. For an optional user, read session.user_id"
             )
     for inner in dependant.dependencies:
-        _refuse_dependency_as_input(inner)
+        _reject_dependency_as_input(inner)
 
 
-def _has_dependency(kind: Any) -> bool:
-    is_ours = getattr(getattr(kind, "dependency", None), "__module__", None) == "curfew.fastapi"
-    return is_ours or any(map(_has_dependency, get_args(kind)))
+def _has_dependency(annotation: Any) -> bool:
+    is_curfew_dependency = getattr(getattr(annotation, "dependency", None), "__module__", None) == "curfew.fastapi"
+    return is_curfew_dependency or any(map(_has_dependency, get_args(annotation)))

@@ -98,15 +98,15 @@ class Session(Visitor):
         """
         active_at = time.monotonic()
         try:
-            for part in parts:
-                waited = time.monotonic() - active_at
-                if waited >= LOOK_SECONDS:
+            for chunk in parts:
+                elapsed = time.monotonic() - active_at
+                if elapsed >= LOOK_SECONDS:
                     if not self.ended:
                         active_at = time.monotonic()
-                    elif self.state.ends_cleanly or waited >= LOOK_SECONDS + GRACE_SECONDS:
+                    elif self.state.ends_cleanly or elapsed >= LOOK_SECONDS + GRACE_SECONDS:
                         end_response(self.state)
                         return
-                yield part
+                yield chunk
         finally:
             if isinstance(parts, Closable):
                 parts.close()

@@ -23,8 +23,8 @@ class Trial:
     """Two pages for a cache. The caller requests each of :attr:`paths` through the cache, with a new session."""
 
     def __init__(self) -> None:
-        self._common, self._personal = (f"/curfew-trial-{secrets.token_hex(8)}" for _ in range(2))
-        self.paths = (self._common, self._personal) * 2
+        self._public_path, self._personal_path = (f"/curfew-trial-{secrets.token_hex(8)}" for _ in range(2))
+        self.paths = (self._public_path, self._personal_path) * 2
         self._rendered: list[str] = []
 
     def new_state(self) -> LoginState:
@@ -34,25 +34,25 @@ class Trial:
     def render(self, path: str, session: Visitor) -> str:
         """The view behind the cache."""
         self._rendered.append(path)
-        return f"Hello {session.user_id}" if path == self._personal else "Hello"
+        return f"Hello {session.user_id}" if path == self._personal_path else "Hello"
 
     @property
     def has_passed(self) -> bool:
         """Whether the cache has stored the common page, and only that one."""
-        return self._rendered == [self._common, self._personal, self._personal]
+        return self._rendered == [self._public_path, self._personal_path, self._personal_path]
 
 
 @contextlib.contextmanager
 def prove_cache(framework: str) -> Iterator[Trial]:
     """Raises ``SettingsError`` unless the block runs the trial, and the cache passes it."""
     trial = Trial()
-    refusal = wrong_setting(
+    failure = wrong_setting(
         f"with this version of {framework}, a cache may serve one user's page to another; upgrade curfew-sessions, "
         "or stop caching pages that depend on the user and set check_caches=False"
     )
     try:
         yield trial
     except Exception as error:
-        raise refusal from error
+        raise failure from error
     if not trial.has_passed:
-        raise refusal
+        raise failure

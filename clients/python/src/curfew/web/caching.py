@@ -25,17 +25,19 @@ def depends_on_session(header: Callable[[str], str | None], *, is_private: bool)
     vary, control = header("vary") or "", header("cache-control") or ""
     changes: dict[str, str | None] = {}
     if "*" not in _names(vary):
-        changes["Vary"] = _joined(vary, *(it for it in ("Cookie", "Authorization") if it.lower() not in _names(vary)))
+        changes["Vary"] = _join(
+            vary, *(name for name in ("Cookie", "Authorization") if name.lower() not in _names(vary))
+        )
     if is_private and _names(control).isdisjoint({"s-maxage", "no-store", "private"}):
         # Frameworks write `public` by themselves when they send a file.
-        kept = (it.strip() for it in control.split(",") if it.strip().lower() != "public")
-        changes["Cache-Control"] = _joined(*kept, "private")
+        kept = (directive.strip() for directive in control.split(",") if directive.strip().lower() != "public")
+        changes["Cache-Control"] = _join(*kept, "private")
     return changes
 
 
 def _names(value: str) -> set[str]:
-    return {it.partition("=")[0].strip().lower() for it in value.split(",")}
+    return {entry.partition("=")[0].strip().lower() for entry in value.split(",")}
 
 
-def _joined(*values: str) -> str:
+def _join(*values: str) -> str:
     return ", ".join(filter(None, values))

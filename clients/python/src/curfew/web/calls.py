@@ -33,12 +33,12 @@ class Noted(Generic[P, T]):
     def __get__(self, session: Visitor | None, _kind: object = None) -> Callable[P, Coroutine[Any, Any, T]]:
         if session is None:
             return cast("Callable[P, Coroutine[Any, Any, T]]", self._call)
-        bound = _Bound(self._call, session)
+        bound = _TrackedMethod(self._call, session)
         vars(bound).update({name: getattr(self._call, name) for name in ("__name__", "__qualname__", "__doc__")})
         return bound
 
 
-class _Bound(functools.partial[Any]):
+class _TrackedMethod(functools.partial[Any]):
     """``iscoroutinefunction`` looks through a ``partial``. Background tasks need that to await the call."""
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:

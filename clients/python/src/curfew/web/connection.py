@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from .request import WebRequest
 
 _NO_LINGER = struct.pack("ii", 1, 0)
-_NOT_THIS_SERVER = (AttributeError, KeyError, OSError, ValueError)
+_INTROSPECTION_ERRORS = (AttributeError, KeyError, OSError, ValueError)
 _TCP = (socket.AF_INET, socket.AF_INET6)
 
 
@@ -65,7 +65,7 @@ def can_cut_wsgi(environ: Mapping[str, Any]) -> bool:
         with socket.socket(fileno=os.dup(descriptor)) as connection:
             os.set_blocking(descriptor, is_blocking)  # The socket of gevent, or one with a time-out, changes the mode.
             return os.name == "posix" and connection.family in _TCP
-    except _NOT_THIS_SERVER:
+    except _INTROSPECTION_ERRORS:
         return False
 
 
@@ -73,14 +73,14 @@ def can_cut_asgi(scope: Mapping[str, Any]) -> bool:
     """Whether the client would see that its download was cut."""
     if scope["type"] != "http" or scope.get("http_version") not in HTTP_1_0:
         return True
-    with contextlib.suppress(*_NOT_THIS_SERVER):
+    with contextlib.suppress(*_INTROSPECTION_ERRORS):
         if any(_daphne_requests(scope)):
             return bool(scope["client"])
     try:
-        return any(it.get_extra_info("socket").family in _TCP for it in _transports(scope))
+        return any(transport.get_extra_info("socket").family in _TCP for transport in _transports(scope))
     except RuntimeError:  # Django runs this middleware in a thread, from which no task is visible.
         return bool(scope.get("client"))
-    except _NOT_THIS_SERVER:
+    except _INTROSPECTION_ERRORS:
         return False
 
 
@@ -88,25 +88,25 @@ def reset_wsgi(environ: Mapping[str, Any]) -> None:
     """Resets the connection of gunicorn, uWSGI, waitress, or the development server of Flask or Django."""
     if os.name != "posix":
         return
-    with contextlib.suppress(*_NOT_THIS_SERVER):
+    with contextlib.suppress(*_INTROSPECTION_ERRORS):
         descriptor = _descriptor(environ)
         with socket.socket(fileno=os.dup(descriptor)) as connection:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
         # Servers shut a socket down before they close it, and that is a proper end. So they get a dead one instead.
-        dead, other_end = socket.socketpair()
-        with dead, other_end:
-            os.dup2(dead.fileno(), descriptor, inheritable=False)
+        placeholder, other_end = socket.socketpair()
+        with placeholder, other_end:
+            os.dup2(placeholder.fileno(), descriptor, inheritable=False)
 
 
 def reset_asgi(scope: Mapping[str, Any]) -> None:
     """Resets the connection of uvicorn, Hypercorn or Daphne. Middleware hides the connection, but not its task."""
-    with contextlib.suppress(*_NOT_THIS_SERVER):
+    with contextlib.suppress(*_INTROSPECTION_ERRORS):
         # After an error, Daphne leaves a response open that has begun, whatever the version of HTTP is.
         for request in _daphne_requests(scope):
             sys.modules["twisted.internet.reactor"].callFromThread(request.transport.abortConnection)
     if scope.get("http_version") not in HTTP_1_0:
         return
-    with contextlib.suppress(RuntimeError, *_NOT_THIS_SERVER):
+    with contextlib.suppress(RuntimeError, *_INTROSPECTION_ERRORS):
         for transport in _transports(scope):
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
             transport.abort()
@@ -127,20 +127,24 @@ def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
         return cycle.transport if scope["server"] and cycle.scope["server"] is scope["server"] else None
     if frame.f_code.co_name == "_handle" and frame.f_globals["__name__"].startswith("hypercorn."):
         stream = frame.f_locals["send"].__self__
-        return stream.send.__self__.send.__self__.writer.transport if _is_of(stream.scope["headers"], scope) else None
+        return (
+            stream.send.__self__.send.__self__.writer.transport
+            if _belongs_to_scope(stream.scope["headers"], scope)
+            else None
+        )
     return None
 
 
 def _daphne_requests(scope: Mapping[str, Any]) -> Iterator[Any]:
     server_class, reactor = sys.modules["daphne.server"].Server, sys.modules["twisted.internet.reactor"]
     owners = [getattr(timer.func, "__self__", None) for timer in reactor.getDelayedCalls()]
-    server = next((it for it in owners if isinstance(it, server_class)), None)
+    server = next((owner for owner in owners if isinstance(owner, server_class)), None)
     for request in list(server.connections if server else ()):
-        if _is_of(getattr(request, "clean_headers", None), scope):
+        if _belongs_to_scope(getattr(request, "clean_headers", None), scope):
             yield request
 
 
-def _is_of(headers: object, scope: Mapping[str, Any]) -> bool:
+def _belongs_to_scope(headers: object, scope: Mapping[str, Any]) -> bool:
     """Copies of a scope share its list of headers."""
     return headers is scope["headers"]
 

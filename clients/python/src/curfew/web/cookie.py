@@ -69,20 +69,20 @@ class SessionCookie:
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """The session tokens of a request, each with the name of its cookie. Other cookies do not count."""
-        names = [STAND_IN_COOKIE] if _process.stand_in else []
+        names = [STAND_IN_COOKIE] if _process.fake_cluster else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # Not each request shows whether it has passed a proxy. Applications at localhost share their cookies.
             names += [name + self._suffix for name in (self._secure_name, self.local_name, "session")]
-        return self._tokens_under(names, request)
+        return self._read_tokens(names, request)
 
     def retired(self, request: WebRequest) -> list[str]:
         """The session tokens under the name that the cookie had before ``domain`` was set or removed."""
         if self.own_name is not None or self.secure is False:
             return []
-        found = self.found(request)
+        tokens = self.found(request)
         other_name = "__Host-session" if self.domain else "__Secure-session"
-        return [it for it in self._tokens_under([other_name + self._suffix], request) if it not in found]
+        return [token for token in self._read_tokens([other_name + self._suffix], request) if token not in tokens]
 
     def tokens(self, request: WebRequest) -> list[str]:
         """The session tokens of a request."""
@@ -98,7 +98,7 @@ class SessionCookie:
             return False
         if self.same_site is not None:
             return self.same_site == "none"
-        return any(it != "null" and not request.is_on_site_of(it) for it in self.trusted_origins)
+        return any(origin != "null" and not request.is_on_site_of(origin) for origin in self.trusted_origins)
 
     def is_beyond_lax(self, request: WebRequest) -> bool:
         """Whether a safe request from an untrusted site includes the cookie only because of ``SameSite=None``."""
@@ -109,14 +109,14 @@ class SessionCookie:
         name = name or self.name(request)
         is_plain = self._is_development(request) or name != self.name(request)
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
-        text = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
-        is_harmless = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
-        if not is_plain or is_harmless or name.startswith("__"):
-            text += "; Secure"
+        header = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
+        allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
+        if not is_plain or allows_secure or name.startswith("__"):
+            header += "; Secure"
         is_production = name == self._secure_name + self._suffix or not self._is_local(request)
         if self.domain and name != STAND_IN_COOKIE and is_production:
-            text += f"; Domain={self.domain}"
-        return text
+            header += f"; Domain={self.domain}"
+        return header
 
     def delete(self, request: WebRequest, name: str | None = None) -> str:
         """The value of the header ``Set-Cookie`` that deletes the cookie."""
@@ -136,9 +136,9 @@ class SessionCookie:
     def _is_development(self, request: WebRequest) -> bool:
         return self.secure is False or self._is_local(request)
 
-    def _tokens_under(self, names: list[str], request: WebRequest) -> dict[str, str]:
+    def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
         is_token = is_refresh_token if self.is_refresh else is_session_token
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
-        found = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
-        return dict(list(found.items())[:TOKENS_MAX])
+        tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
+        return dict(list(tokens.items())[:TOKENS_MAX])

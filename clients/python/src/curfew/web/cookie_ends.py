@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from ..types import Session
 
 
-class _End(NamedTuple):
-    at: datetime
-    due_seconds: int | None
+class _Expiry(NamedTuple):
+    expires_at: datetime
+    pending_max_age: int | None
     """The ``Max-Age`` that the browser has yet to get."""
 
 
@@ -23,42 +23,44 @@ class CookieEnds:
     """The end of each session that this process has seen lately, by the key of its token. Threads may share it."""
 
     def __init__(self) -> None:
-        self._ends: OrderedDict[bytes, _End] = OrderedDict()
+        self._expiries: OrderedDict[bytes, _Expiry] = OrderedDict()
         self._lock = threading.Lock()
 
     def note(self, key: bytes, session: Session, *, is_sent: bool = False) -> None:
         """Notes a session that a node has shown. With ``is_sent``, the browser gets a cookie with its end."""
-        at = _moment(session["expires_at"])
+        expires_at = _parse_timestamp(session["expires_at"])
         with self._lock:
-            known = self._ends.pop(key, None)
-            if known is None:
+            entry = self._expiries.pop(key, None)
+            if entry is None:
                 # A login gives a lifetime of whole seconds. An extension counts from its own millisecond.
-                is_due = (at - _moment(session["started_at"])).microseconds != 0
+                needs_update = (expires_at - _parse_timestamp(session["started_at"])).microseconds != 0
             else:
-                is_due = known.due_seconds is not None or at > known.at
-            self._ends[key] = _End(at, max_age_of(session) if is_due and not is_sent else None)
-            if len(self._ends) > SESSIONS_MAX:
-                self._ends.popitem(last=False)
+                needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
+            self._expiries[key] = _Expiry(expires_at, max_age_of(session) if needs_update and not is_sent else None)
+            if len(self._expiries) > SESSIONS_MAX:
+                self._expiries.popitem(last=False)
 
     def take_due(self, key: bytes) -> int | None:
         """Returns the new ``Max-Age`` of a cookie, once."""
         with self._lock:
-            known = self._ends.get(key)
-            if known is None or known.due_seconds is None:
+            entry = self._expiries.get(key)
+            if entry is None or entry.pending_max_age is None:
                 return None
-            self._ends[key] = _End(known.at, None)
-            return known.due_seconds
+            self._expiries[key] = _Expiry(entry.expires_at, None)
+            return entry.pending_max_age
 
     def forget(self, key: bytes) -> None:
         """Notes that the browser gets another token. A late response must not bring back this one."""
         with self._lock:
-            self._ends.pop(key, None)
+            self._expiries.pop(key, None)
 
 
 def max_age_of(session: Session) -> int:
     """Both times are those of the node, so a wrong clock of this machine does no harm."""
-    return max(int((_moment(session["expires_at"]) - _moment(session["last_seen_at"])).total_seconds()), 1)
+    return max(
+        int((_parse_timestamp(session["expires_at"]) - _parse_timestamp(session["last_seen_at"])).total_seconds()), 1
+    )
 
 
-def _moment(text: str) -> datetime:
+def _parse_timestamp(text: str) -> datetime:
     return datetime.fromisoformat(text.replace("Z", "+00:00"))

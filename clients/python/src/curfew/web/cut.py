@@ -37,11 +37,11 @@ def end_response(state: LoginState) -> None:
         state.is_cut = True
         logging.getLogger("curfew").info("aborted a response because its session has ended")
         for name in SERVER_LOGS:
-            logging.getLogger(name).addFilter(_is_no_cut)
+            logging.getLogger(name).addFilter(_should_log)
         if state.request.reset is not None:
             state.request.reset()
     raise SessionHasEnded
 
 
-def _is_no_cut(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], SessionHasEnded))

@@ -30,30 +30,30 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
             status=403,
         )
     if request.is_safe:
-        found = await session.ask("GET", "/v1/devices", bearer=token)
+        listing = await session.ask("GET", "/v1/devices", bearer=token)
         if not request.wants_html:
-            return _json(found)
-        headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": POLICY, **_PRIVATE}
-        return Answer(200, page(found["devices"]).encode(), headers)
-    wish = _wish(body, request.header("content-type") or "") or _wish_in_query(request.path)
-    if wish is None:
-        return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_PRIVATE})
-    result = await session.ask("POST", "/v1/devices/end", wish, bearer=token)
-    if wish.get("session_id") == session.session_id:
+            return _json_response(listing)
+        headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": POLICY, **_NO_STORE}
+        return Answer(200, page(listing["devices"]).encode(), headers)
+    selection = _selection_from_body(body, request.header("content-type") or "") or _selection_from_query(request.path)
+    if selection is None:
+        return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_NO_STORE})
+    result = await session.ask("POST", "/v1/devices/end", selection, bearer=token)
+    if selection.get("session_id") == session.session_id:
         session.forget()
     if request.wants_html:
-        return Answer(303, headers={"Location": request.path.partition("?")[0], **_PRIVATE})
-    return _json(result)
+        return Answer(303, headers={"Location": request.path.partition("?")[0], **_NO_STORE})
+    return _json_response(result)
 
 
-_PRIVATE = {"Cache-Control": "no-store"}
+_NO_STORE = {"Cache-Control": "no-store"}
 
 
-def _json(content: Any) -> Answer:
-    return Answer(200, json.dumps(content).encode(), {"Content-Type": "application/json", **_PRIVATE})
+def _json_response(content: Any) -> Answer:
+    return Answer(200, json.dumps(content).encode(), {"Content-Type": "application/json", **_NO_STORE})
 
 
-def _wish_in_query(path: str) -> dict[str, Any] | None:
+def _selection_from_query(path: str) -> dict[str, Any] | None:
     """Reads ``?end=others`` or ``?end=<id of a session>``."""
     end = parse_qs(path.partition("?")[2]).get("end")
     if not end:
@@ -61,7 +61,7 @@ def _wish_in_query(path: str) -> dict[str, Any] | None:
     return {"others": True} if end[0] == "others" else {"session_id": end[0]}
 
 
-def _wish(body: bytes, content_type: str) -> dict[str, Any] | None:
+def _selection_from_body(body: bytes, content_type: str) -> dict[str, Any] | None:
     """Reads a form or JSON; ``None`` if it names nothing to end."""
     try:
         if content_type.startswith("application/json"):

@@ -35,32 +35,34 @@ POLICY = (
 def page(devices: list[dict[str, Any]]) -> str:
     """The page for these devices, the one in use first."""
     devices = sorted(devices, key=lambda device: not device["current"])
-    others = any(not device["current"] for device in devices)
-    end_others = (
+    has_others = any(not device["current"] for device in devices)
+    logout_others_form = (
         '<form method="post" class="all"><button name="others" value="true">Log out everywhere else</button></form>'
     )
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>Your devices</title>'
         f'<meta name="viewport" content="width=device-width"><style>{_STYLE}</style></head>'
-        f"<body><main><h1>Your devices</h1><ul>{''.join(map(_item, devices))}</ul>"
-        f"{end_others if others else ''}</main></body></html>"
+        f"<body><main><h1>Your devices</h1><ul>{''.join(map(_render_device, devices))}</ul>"
+        f"{logout_others_form if has_others else ''}</main></body></html>"
     )
 
 
-def _item(device: dict[str, Any]) -> str:
+def _render_device(device: dict[str, Any]) -> str:
     actor = device.get("actor") or {}
     name = "Support" if actor else escape(device.get("device") or "Unknown device")
-    details = [escape(str(it)) for it in (actor.get("reason"), device.get("place"), device.get("ip_address")) if it]
-    where = f"<p>{' · '.join(details)}</p>" if details else ""
+    details = [
+        escape(str(value)) for value in (actor.get("reason"), device.get("place"), device.get("ip_address")) if value
+    ]
+    details_html = f"<p>{' · '.join(details)}</p>" if details else ""
     if device["current"]:
-        return f'<li><div><h2>{name}</h2><p class="here">This device</p>{where}</div></li>'
+        return f'<li><div><h2>{name}</h2><p class="here">This device</p>{details_html}</div></li>'
     return (
-        f"<li><div><h2>{name}</h2>{where}<p>Last used {_time(device['last_seen_at'])}</p></div>"
+        f"<li><div><h2>{name}</h2>{details_html}<p>Last used {_render_time(device['last_seen_at'])}</p></div>"
         f'<form method="post"><button name="session_id" value="{escape(device["session_id"])}" '
         f'aria-label="Log out {name}">Log out</button></form></li>'
     )
 
 
-def _time(text: str) -> str:
-    moment = datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(timezone.utc)
-    return f'<time datetime="{escape(text)}">{moment:%d %B %Y, %H:%M} UTC</time>'
+def _render_time(text: str) -> str:
+    timestamp = datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(timezone.utc)
+    return f'<time datetime="{escape(text)}">{timestamp:%d %B %Y, %H:%M} UTC</time>'

@@ -21,8 +21,8 @@ class MayBeCached:
         session = getattr(request, "curfew", None)
         if isinstance(session, Visitor) and session.state.was_read:
             state = session.state
-            is_visitor = not state.was_read_for_user and state.refused is None
-            if not (state.has_begun and is_visitor):
+            is_anonymous = not state.was_read_for_user and state.refused is None
+            if not (state.has_begun and is_anonymous):
                 return False
         return request is not None and bool(vars(request).get("_cache_update_cache"))
 
@@ -32,24 +32,26 @@ class MayBeCached:
 
 def keep_pages_of_users_out() -> None:
     """Changes each kind of request that a cache can get."""
-    for kind in (HttpRequest, *_wrappers()):
-        kind._cache_update_cache = MayBeCached()  # type: ignore[union-attr]
+    for request_class in (HttpRequest, *_request_wrappers()):
+        request_class._cache_update_cache = MayBeCached()  # type: ignore[union-attr]
 
 
 def prove() -> None:
     """Tries the middleware behind ``cache_page`` and the per-site cache with each kind of request."""
-    for wrap in (lambda request: request, *_wrappers()):
+    for wrap in (lambda request: request, *_request_wrappers()):
         with prove_cache("Django") as trial:
             from django.middleware.cache import CacheMiddleware
 
             store = LocMemCache(__name__, {})
-            with_store: Any = type("TrialCache", (CacheMiddleware,), {"cache": store})
-            view = with_store(lambda it: HttpResponse(trial.render(it.path, it.curfew)), page_timeout=60)
+            middleware_class: Any = type("TrialCache", (CacheMiddleware,), {"cache": store})
+            view = middleware_class(
+                lambda request: HttpResponse(trial.render(request.path, request.curfew)), page_timeout=60
+            )
             for path in trial.paths:
-                view(wrap(_TrialRequest(path, Visitor(trial.new_state()))))
+                view(wrap(_ProbeRequest(path, Visitor(trial.new_state()))))
 
 
-def _wrappers() -> list[Any]:
+def _request_wrappers() -> list[Any]:
     """``cache_page`` on a method of Django REST framework gets that framework's request."""
     try:
         from rest_framework.request import Request
@@ -58,7 +60,7 @@ def _wrappers() -> list[Any]:
     return [Request]
 
 
-class _TrialRequest(HttpRequest):
+class _ProbeRequest(HttpRequest):
     def __init__(self, path: str, session: Visitor) -> None:
         super().__init__()
         self.method, self.path, self.curfew = "GET", path, session

@@ -16,15 +16,15 @@ from .state import Visitor
 def keep_pages_of_users_out(app: Flask) -> None:
     """Changes each cache of the application."""
     for backend in app.extensions.get("cache", {}).values():
-        _change(backend)
+        _patch_backend(backend)
 
 
-def _change(backend: Any) -> None:
+def _patch_backend(backend: Any) -> None:
     store = getattr(backend, "set", None)
-    if store is None or hasattr(store, "is_of_curfew"):
+    if store is None or hasattr(store, "patched_by_curfew"):
         return
 
-    def store_unless_of_a_user(key: Any, *arguments: Any, **options: Any) -> Any:
+    def store_unless_personalized(key: Any, *arguments: Any, **options: Any) -> Any:
         session = g.get("curfew") if has_request_context() else None
         if (
             session is not None
@@ -34,8 +34,8 @@ def _change(backend: Any) -> None:
             return False
         return store(key, *arguments, **options)
 
-    cast("Any", store_unless_of_a_user).is_of_curfew = True
-    backend.set = store_unless_of_a_user
+    cast("Any", store_unless_personalized).patched_by_curfew = True
+    backend.set = store_unless_personalized
 
 
 def prove() -> None:

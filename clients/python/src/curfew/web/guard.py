@@ -72,8 +72,8 @@ def decorate(protect: Callable[[Any], Any], view: object) -> Any:
                 "to check a request, call its session's `require`",
                 code="invalid_settings",
             )
-        caller = next(it for it in callers() if not str(it.f_globals.get("__name__")).startswith("curfew."))
-        _BELOW_A_GUARD.update(_layers_of_running_def(app, caller))
+        caller = next(frame for frame in callers() if not str(frame.f_globals.get("__name__")).startswith("curfew."))
+        _BELOW_A_GUARD.update(_wrappers_of_pending_definition(app, caller))
         return protect(app)
 
     return decorator if view is None else decorator(view)
@@ -92,7 +92,7 @@ def callers() -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _layers_of_running_def(view: object, caller: FrameType, depth: int = DECORATORS_MAX) -> list[Any]:
+def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int = DECORATORS_MAX) -> list[Any]:
     """The layers from ``view`` down to a function that the caller defines. It gets its name after its decorators."""
     if not inspect.isfunction(view) or depth < 0:
         return []
@@ -101,7 +101,7 @@ def _layers_of_running_def(view: object, caller: FrameType, depth: int = DECORAT
         return [view] if name.isidentifier() and name not in caller.f_locals and not has_its_name(view) else []
     for cell in view.__closure__ or ():
         with contextlib.suppress(ValueError):  # The cell is empty.
-            if layers := _layers_of_running_def(cell.cell_contents, caller, depth - 1):
+            if layers := _wrappers_of_pending_definition(cell.cell_contents, caller, depth - 1):
                 return [view, *layers]
     return []
 

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from .._verifier.jwt import InvalidJwtError, change_of, parse, read_claims
+from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, LoginRequired, Refused, Unavailable
 from ..verified import VerifiedSession
@@ -57,25 +57,25 @@ class Identifier:
         self.memory = JwtMemory()
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
-        self._has_warned_of_the_clock = False
+        self._has_warned_about_clock = False
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
         """Whether a JWT claims to be of this cluster and for this service. Others belong to the application."""
         try:
-            claims = _session_in(jwt).claims
+            claims = _decode_unverified(jwt).claims
         except LoginRequired:
             return False
         audience, issuer = claims.get("aud"), claims.get("iss")
-        is_for_us = self._settings.audience in (audience if isinstance(audience, list) else [audience])
-        if not is_for_us or not SESSION_ID.fullmatch(str(claims["sid"])):
+        matches_audience = self._settings.audience in (audience if isinstance(audience, list) else [audience])
+        if not matches_audience or not SESSION_ID.fullmatch(str(claims["sid"])):
             return False
         core = self._verifier.core
         if not core.issuers:
-            return issuer == await self._ask_for_issuer(nodes)
+            return issuer == await self._fetch_issuer(nodes)
         # The cluster may have changed its issuer.
-        return issuer in core.issuers or (core.learns_issuer and _is_signed(core.keys, jwt))
+        return issuer in core.issuers or (core.discovers_issuer and _is_signed(core.keys, jwt))
 
-    async def _ask_for_issuer(self, nodes: Nodes) -> str:
+    async def _fetch_issuer(self, nodes: Nodes) -> str:
         if time.monotonic() - self._issuer[1] > ISSUER_SECONDS:
             path = "/.well-known/openid-configuration"
             metadata = await nodes.once(path.encode(), lambda: nodes.client.request("GET", path))
@@ -90,15 +90,15 @@ class Identifier:
             Unavailable: No node could answer.
         """
         key = key_of(token)
-        held = self.memory.find(key)
-        if held is not None and held.refusal is not None:
-            raise TokenRefused(held.refusal)
+        cached = self.memory.find(key)
+        if cached is not None and cached.refusal is not None:
+            raise TokenRefused(cached.refusal)
         is_revoked = False
-        if held is not None:
+        if cached is not None:
             try:
-                return Identity(self._verifier.verify(held.jwt), held.jwt, token)
-            except Refused as refused:
-                is_revoked = refused.code == "session_revoked"
+                return Identity(self._verifier.verify(cached.jwt), cached.jwt, token)
+            except Refused as error:
+                is_revoked = error.code == "session_revoked"
         return await nodes.once(key, lambda: self._renew(nodes, token, is_revoked=is_revoked))
 
     async def by_jwt(self, nodes: Nodes, jwt: str) -> Identity:
@@ -110,28 +110,28 @@ class Identifier:
         """
         try:
             return Identity(self._verifier.verify(jwt), jwt, None)
-        except Refused as refused:
-            if refused.status != 503:
-                raise _invalid(refused.code) from None
-        shown = self._check_while_stale(jwt)
-        answer = await nodes.once(key_of(jwt), lambda: nodes.client.authenticate(session_jwt=jwt))
-        session = answer["session"]
+        except Refused as error:
+            if error.status != 503:
+                raise _credential_error(error.code) from None
+        presented = self._check_while_stale(jwt)
+        response = await nodes.once(key_of(jwt), lambda: nodes.client.authenticate(session_jwt=jwt))
+        session = response["session"]
         if (session["status"], session["session_id"], session["user_id"]) != (
             "active",
-            shown.session_id,
-            shown.user_id,
+            presented.session_id,
+            presented.user_id,
         ):
-            raise _invalid()
-        if change_of(_session_in(answer["session_jwt"]).claims) > change_of(shown.claims):
-            raise _invalid("session_changed")
+            raise _credential_error()
+        if change_index(_decode_unverified(response["session_jwt"]).claims) > change_index(presented.claims):
+            raise _credential_error("session_changed")
         return Identity(self._check_while_stale(jwt), jwt, None)
 
     async def again(self, nodes: Nodes, identity: Identity, *, renew: bool = False) -> Identity:
         """Returns the user of a credential that was accepted before; with ``renew``, under a newer JWT if possible."""
         if identity.token is None:
             return await self.by_jwt(nodes, identity.jwt)
-        held = self.memory.find(key_of(identity.token))
-        if renew and held is not None and held.jwt == identity.jwt:
+        cached = self.memory.find(key_of(identity.token))
+        if renew and cached is not None and cached.jwt == identity.jwt:
             token = identity.token
             return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
         return await self.by_token(nodes, identity.token)
@@ -140,77 +140,77 @@ class Identifier:
         """Returns the user of a session that a node has shown just now."""
         jwt = answer.get("session_jwt")
         if jwt is None:  # The session has ended in the meantime.
-            raise _invalid("session_revoked")
+            raise _credential_error("session_revoked")
         if token is not None:
             self.memory.keep(key_of(token), jwt)
             self.cookie_ends.note(key_of(token), answer["session"])
-        return Identity(_session_in(jwt), jwt, token)
+        return Identity(_decode_unverified(jwt), jwt, token)
 
     async def refresh(self, nodes: Nodes, token: str) -> tuple[Identity, SessionAnswer]:
         """Exchanges a refresh token.
 
         The result is never cached or shared, because a thief and the owner must get different successors.
         """
-        answer = await nodes.client.refresh(token)
-        identity = self._accept(answer, None)
+        response = await nodes.client.refresh(token)
+        identity = self._accept(response, None)
         if identity is None:
-            raise _changing()
-        return identity, answer
+            raise _session_changing_error()
+        return identity, response
 
     async def _renew(self, nodes: Nodes, token: str, *, is_revoked: bool) -> Identity:
-        before = self.memory.find(key_of(token))
+        previous = self.memory.find(key_of(token))
         try:
             if is_revoked:
-                raise _invalid("session_revoked")
+                raise _credential_error("session_revoked")
             identity = self._accept(await nodes.client.authenticate(session_token=token), token)
             if identity is None:
                 # This verifier knows of a revocation or a change that the node has not heard of yet.
                 identity = self._accept(
                     await nodes.client.authenticate(session_token=token, consistency="strict"), token
                 )
-        except LoginRequired as refused:
-            refusal = Refusal(refused.code, await _is_over(nodes, token, refused.code))
-            self.memory.refuse(key_of(token), refusal)
-            raise TokenRefused(refusal) from None
+        except LoginRequired as error:
+            rejection = Refusal(error.code, await _should_delete_cookie(nodes, token, error.code))
+            self.memory.refuse(key_of(token), rejection)
+            raise TokenRefused(rejection) from None
         if identity is None:
-            raise _changing()
-        self.memory.renew(key_of(token), before, identity.jwt)
+            raise _session_changing_error()
+        self.memory.renew(key_of(token), previous, identity.jwt)
         return identity
 
-    def _accept(self, answer: SessionAnswer, token: str | None) -> Identity | None:
-        jwt = answer.get("session_jwt")
+    def _accept(self, response: SessionAnswer, token: str | None) -> Identity | None:
+        jwt = response.get("session_jwt")
         if jwt is None:  # It is the session of a visitor.
-            raise _invalid("token_missing")
+            raise _credential_error("token_missing")
         if token is not None:
-            self.cookie_ends.note(key_of(token), answer["session"])
+            self.cookie_ends.note(key_of(token), response["session"])
         try:
-            return Identity(self._verify_answer(jwt), jwt, token)
-        except (Refused, LoginRequired) as refused:
-            if refused.code in ("session_revoked", "session_changed"):
+            return Identity(self._verify_issued_jwt(jwt), jwt, token)
+        except (Refused, LoginRequired) as error:
+            if error.code in ("session_revoked", "session_changed"):
                 return None
-            if refused.code == "token_expired":
-                self._warn_of_the_clock()
-                return Identity(_session_in(jwt), jwt, token)
-            _log.warning("the nodes accept a session whose JWT this service rejects: %s", refused)
-            raise _invalid(refused.code) from None
+            if error.code == "token_expired":
+                self._warn_about_clock()
+                return Identity(_decode_unverified(jwt), jwt, token)
+            _log.warning("the nodes accept a session whose JWT this service rejects: %s", error)
+            raise _credential_error(error.code) from None
 
-    def _warn_of_the_clock(self) -> None:
-        if not self._has_warned_of_the_clock:
-            self._has_warned_of_the_clock = True
+    def _warn_about_clock(self) -> None:
+        if not self._has_warned_about_clock:
+            self._has_warned_about_clock = True
             _log.warning("new JWTs are already expired by this machine's clock, so every request calls a node; run NTP")
 
-    def _verify_answer(self, jwt: str) -> VerifiedSession:
+    def _verify_issued_jwt(self, jwt: str) -> VerifiedSession:
         try:
             return self._verifier.verify(jwt)
-        except Refused as refused:
-            if refused.status != 503:
+        except Refused as error:
+            if error.status != 503:
                 raise
         return self._check_while_stale(jwt)
 
     def _check_while_stale(self, jwt: str) -> VerifiedSession:
         """Verifies without the lease. A node must accept the JWT too; it checks a key that is unknown here."""
-        core, session = self._verifier.core, _session_in(jwt)
-        issuers = (str(session.claims.get("iss")),) if core.learns_issuer else core.issuers
+        core, session = self._verifier.core, _decode_unverified(jwt)
+        issuers = (str(session.claims.get("iss")),) if core.discovers_issuer else core.issuers
         try:
             parts = parse(jwt)
             kid, alg = core.keys.header(parts.header)
@@ -221,7 +221,7 @@ class Identifier:
             raise LoginRequired(str(error), code="token_invalid", status=401) from None
         code = "token_expired" if self._verifier.now() * 1000 >= claims.not_after_ms else core.revocations.code(claims)
         if code is not None:
-            raise _invalid(code)
+            raise _credential_error(code)
         return session
 
 
@@ -236,7 +236,7 @@ def _is_signed(keys: Keys, jwt: str) -> bool:
 
 def session_id_in(jwt: str) -> str:
     """The session that a JWT of this cluster names."""
-    return _session_in(jwt).session_id
+    return _decode_unverified(jwt).session_id
 
 
 async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
@@ -253,10 +253,10 @@ async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
             session = (await nodes.client.refresh(token))["session"]
         except LoginRequired:
             return False
-    return bool(session["status"] == "active" and session["user_id"] != _session_in(jwt).user_id)
+    return bool(session["status"] == "active" and session["user_id"] != _decode_unverified(jwt).user_id)
 
 
-async def _is_over(nodes: Nodes, token: str, code: str) -> bool:
+async def _should_delete_cookie(nodes: Nodes, token: str, code: str) -> bool:
     """Whether the browser should forget a refused session token.
 
     A token that no node knows stays: it may be that of another application, or one that a step-up has replaced.
@@ -264,29 +264,29 @@ async def _is_over(nodes: Nodes, token: str, code: str) -> bool:
     if code != "session_revoked":
         return code == "session_expired"
     try:
-        ended = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token}, bearer=None)
-        return bool(ended["revoked"]["reason"] != REPLACED)
+        explanation = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token}, bearer=None)
+        return bool(explanation["revoked"]["reason"] != REPLACED)
     except (CurfewError, KeyError, TypeError):
         return False
 
 
-def _changing() -> Unavailable:
+def _session_changing_error() -> Unavailable:
     return Unavailable("the session is changing; try again", code="session_changed", retry_after=1)
 
 
-def _invalid(code: str = "token_invalid") -> LoginRequired:
+def _credential_error(code: str = "token_invalid") -> LoginRequired:
     return LoginRequired("the credential is not valid; log in again", code=code, status=401)
 
 
-def _session_in(jwt: str) -> VerifiedSession:
+def _decode_unverified(jwt: str) -> VerifiedSession:
     """Reads a JWT, and checks nothing."""
     try:
-        header, claims = (_object(part) for part in jwt.split(".")[:2])
+        header, claims = (_decode_segment(part) for part in jwt.split(".")[:2])
         return VerifiedSession(str(claims["sub"]), str(claims["sid"]), claims, str(header.get("kid", "")))
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        raise _invalid() from None
+        raise _credential_error() from None
 
 
-def _object(part: str) -> dict[str, Any]:
+def _decode_segment(part: str) -> dict[str, Any]:
     content: dict[str, Any] = json.loads(base64.urlsafe_b64decode(part + "=" * (-len(part) % 4)))
     return content

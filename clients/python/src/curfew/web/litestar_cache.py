@@ -31,10 +31,10 @@ def keep_pages_of_users_out() -> None:
 
     async def serve_with_session(cache: Any, scope: Any, receive: Any, send: Any) -> None:
         if (session := scope.get("state", {}).get("curfew")) is not None:
-            store_of = cache.config.get_store_from_app
+            get_store = cache.config.get_store_from_app
             cache = copy.copy(cache)
             cache.config = copy.copy(cache.config)
-            cache.config.get_store_from_app = lambda app: _NoStore() if session.state.was_read else store_of(app)
+            cache.config.get_store_from_app = lambda app: _NoStore() if session.state.was_read else get_store(app)
         await serve(cache, scope, receive, send)
 
     cast("Any", ResponseCacheMiddleware).__call__ = serve_with_session

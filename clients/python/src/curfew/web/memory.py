@@ -40,25 +40,25 @@ class JwtMemory:
 
     def __init__(self, sessions_max: int = SESSIONS_MAX) -> None:
         self._sessions_max = sessions_max
-        self._held: OrderedDict[bytes, Held] = OrderedDict()
+        self._entries: OrderedDict[bytes, Held] = OrderedDict()
         self._lock = threading.Lock()
         self.login_at = float("-inf")
         """When this process has last set a cookie, by the monotonic clock."""
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._entries)
 
     def find(self, key: bytes) -> Held | None:
         """What is known about a session token."""
         with self._lock:
-            held = self._held.get(key)
-            if held is None:
+            entry = self._entries.get(key)
+            if entry is None:
                 return None
-            if held.refusal is not None and time.monotonic() - held.since > REFUSAL_SECONDS:
-                del self._held[key]
+            if entry.refusal is not None and time.monotonic() - entry.since > REFUSAL_SECONDS:
+                del self._entries[key]
                 return None
-            self._held.move_to_end(key)
-            return held
+            self._entries.move_to_end(key)
+            return entry
 
     def keep(self, key: bytes, jwt: str) -> None:
         """Remembers the newest JWT of a session."""
@@ -68,7 +68,7 @@ class JwtMemory:
     def renew(self, key: bytes, before: Held | None, jwt: str) -> None:
         """Remembers a JWT that a node has made, unless a change or a logout has come between: that one knows better."""
         with self._lock:
-            if self._held.get(key) == before:
+            if self._entries.get(key) == before:
                 self._put(key, Held(jwt))
 
     def refuse(self, key: bytes, refusal: Refusal) -> None:
@@ -79,10 +79,10 @@ class JwtMemory:
     def forget(self, key: bytes) -> None:
         """Has the next request of the session ask a node."""
         with self._lock:
-            self._held.pop(key, None)
+            self._entries.pop(key, None)
 
-    def _put(self, key: bytes, held: Held) -> None:
-        self._held[key] = held
-        self._held.move_to_end(key)
-        if len(self._held) > self._sessions_max:
-            self._held.popitem(last=False)
+    def _put(self, key: bytes, entry: Held) -> None:
+        self._entries[key] = entry
+        self._entries.move_to_end(key)
+        if len(self._entries) > self._sessions_max:
+            self._entries.popitem(last=False)

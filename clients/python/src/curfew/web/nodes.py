@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class _Calls(Protocol):
+class _SessionClient(Protocol):
     """The calls that the decisions make. :class:`~curfew.AsyncClient` has them."""
 
     async def start(self, user_id: str, **options: Unpack[StartRequest]) -> SessionAnswer: ...
@@ -48,7 +48,7 @@ class Nodes(Protocol):
     """The nodes, as the decisions see them."""
 
     @property
-    def client(self) -> _Calls:
+    def client(self) -> _SessionClient:
         """What sends requests to the nodes."""
         ...
 
@@ -71,18 +71,18 @@ class Flights:
     """The work that requests of the same session share, over threads and event loops."""
 
     def __init__(self) -> None:
-        self._own: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
+        self._in_flight: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
 
     def join(self, key: bytes) -> tuple[Future[Any], bool]:
         """Returns the result to wait for, and whether the caller must do the work."""
-        mine: Future[Any] = Future()
-        mine.set_running_or_notify_cancel()
-        flying = self._own.get().setdefault(key, mine)
-        return flying, flying is mine
+        candidate: Future[Any] = Future()
+        candidate.set_running_or_notify_cancel()
+        future = self._in_flight.get().setdefault(key, candidate)
+        return future, future is candidate
 
     def land(self, key: bytes, flying: Future[Any], result: Any, error: BaseException | None) -> None:
         """Gives the result of the work to all that wait for it."""
-        self._own.get().pop(key, None)
+        self._in_flight.get().pop(key, None)
         if error is None:
             flying.set_result(result)
         elif isinstance(error, Exception):
@@ -91,7 +91,7 @@ class Flights:
             flying.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
 
 
-class _BlockingCalls:
+class _BlockingClient:
     """Each call blocks its thread, and then returns without a wait."""
 
     def __init__(self, client: Client) -> None:
@@ -124,12 +124,12 @@ class BlockingNodes:
     def __init__(self, flights: Flights, options: SettingsOptions) -> None:
         self._flights = flights
         client = Client(**options)
-        self.client = _BlockingCalls(client)
+        self.client = _BlockingClient(client)
         self.close = client.close
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Does the work, or waits for the same work of another request."""
-        flying, is_first = self._flights.join(key)
+        future, is_first = self._flights.join(key)
         if is_first:
             result, error = None, None
             try:
@@ -138,8 +138,8 @@ class BlockingNodes:
                 error = raised
                 raise
             finally:
-                self._flights.land(key, flying, result, error)
-        return flying.result()  # type: ignore[no-any-return]
+                self._flights.land(key, future, result, error)
+        return future.result()  # type: ignore[no-any-return]
 
 
 class AsyncNodes:
@@ -152,15 +152,15 @@ class AsyncNodes:
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Does the work, or waits for the same work of another request."""
-        flying, is_first = self._flights.join(key)
+        future, is_first = self._flights.join(key)
         if is_first:
             # Use a separate task, so that other requests still get the result if this one is canceled.
-            task = asyncio.create_task(self._fly(key, flying, work))
+            task = asyncio.create_task(self._run_and_publish(key, future, work))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        return await asyncio.wrap_future(flying)  # type: ignore[no-any-return]
+        return await asyncio.wrap_future(future)  # type: ignore[no-any-return]
 
-    async def _fly(self, key: bytes, flying: Future[Any], work: Callable[[], Awaitable[Any]]) -> None:
+    async def _run_and_publish(self, key: bytes, future: Future[Any], work: Callable[[], Awaitable[Any]]) -> None:
         result, error = None, None
         try:
             result = await work()
@@ -169,4 +169,4 @@ class AsyncNodes:
             if not isinstance(raised, Exception):
                 raise
         finally:
-            self._flights.land(key, flying, result, error)
+            self._flights.land(key, future, result, error)

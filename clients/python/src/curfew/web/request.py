@@ -57,31 +57,35 @@ class WebRequest:
     @property
     def is_development(self) -> bool:
         """Whether this is plain HTTP at this machine, without a sign of a proxy."""
-        header = self._lower
+        header = self._lowercase_header
         if not self.is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
             return False
         if self.names_its_origin:
             return _is_local(header("origin").removeprefix("http://"))
-        named = [it for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for it in header(name).split(",")]
+        hosts = [
+            host for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for host in header(name).split(",")
+        ]
         if header("sec-fetch-site") == "same-origin":
-            named.append(header("referer").removeprefix("http://"))
-        return self.http_version not in HTTP_1_0 and all(_is_local(it.strip()) for it in named if it.strip())
+            hosts.append(header("referer").removeprefix("http://"))
+        return self.http_version not in HTTP_1_0 and all(_is_local(host.strip()) for host in hosts if host.strip())
 
     @property
     def names_its_origin(self) -> bool:
         """Whether it has an ``Origin``. An own page with ``Referrer-Policy: no-referrer`` sends only ``null``."""
-        origin = self._lower("origin")
-        return bool(origin) and not (origin == "null" and self._lower("sec-fetch-site") == "same-origin")
+        origin = self._lowercase_header("origin")
+        return bool(origin) and not (origin == "null" and self._lowercase_header("sec-fetch-site") == "same-origin")
 
     @property
     def accepts_secure_at_localhost(self) -> bool:
         """Whether the browser stores a ``Secure`` cookie from ``http://localhost``. Safari does not."""
-        return re.search("chrome/|firefox/", self._lower("user-agent")) is not None
+        return re.search("chrome/|firefox/", self._lowercase_header("user-agent")) is not None
 
     @property
     def is_from_script(self) -> bool:
         """Whether a page has sent the request by itself, and the user has not navigated."""
-        return self._lower("sec-fetch-mode") not in ("", "navigate") or bool(self._lower("x-requested-with"))
+        return self._lowercase_header("sec-fetch-mode") not in ("", "navigate") or bool(
+            self._lowercase_header("x-requested-with")
+        )
 
     @property
     def bare_path(self) -> str:
@@ -101,24 +105,26 @@ class WebRequest:
         site = self.header("sec-fetch-site")
         if site is not None:
             return site not in ("same-origin", "none")
-        return origin is not None and not _is_at(origin, self.host)
+        return origin is not None and not _origin_matches_host(origin, self.host)
 
     def gets_lax_cookie(self, trusted_origins: Collection[str]) -> bool:
         """Whether a browser would have sent a ``Lax`` cookie with this safe request, or its origin is trusted."""
-        origin, site = self._lower("origin"), self._lower("sec-fetch-site")
+        origin, site = self._lowercase_header("origin"), self._lowercase_header("sec-fetch-site")
         if origin in trusted_origins:
             return True
         if not site:
             return not origin or self.is_on_site_of(origin)
-        is_link = self._lower("sec-fetch-mode") == "navigate" and self._lower("sec-fetch-dest") in ("document", "")
+        is_link = self._lowercase_header("sec-fetch-mode") == "navigate" and self._lowercase_header(
+            "sec-fetch-dest"
+        ) in ("document", "")
         return site != "cross-site" or is_link
 
     def is_on_site_of(self, origin: str) -> bool:
         """Whether an origin has the same last two labels as the host. That stands for the list of public suffixes."""
-        scheme, _, place = origin.partition("://")
-        return scheme in ("http", "https") and _site(place) == _site(self.host)
+        scheme, _, authority = origin.partition("://")
+        return scheme in ("http", "https") and _site(authority) == _site(self.host)
 
-    def _lower(self, name: str) -> str:
+    def _lowercase_header(self, name: str) -> str:
         return (self.header(name) or "").lower()
 
 
@@ -139,7 +145,7 @@ def _host_name(host: str) -> str:
         return ""
 
 
-def _is_at(origin: str, host: str) -> bool:
-    scheme, _, place = origin.lower().partition("://")
+def _origin_matches_host(origin: str, host: str) -> bool:
+    scheme, _, authority = origin.lower().partition("://")
     default_port = {"http": ":80", "https": ":443"}.get(scheme, "")
-    return place.removesuffix(default_port) == host.lower().removesuffix(default_port) != ""
+    return authority.removesuffix(default_port) == host.lower().removesuffix(default_port) != ""

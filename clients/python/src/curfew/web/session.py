@@ -82,59 +82,59 @@ class AsyncSession(Visitor):
         if not isinstance(user_id, str) or not user_id:
             raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
         self.web.refuse_cross_site(self.state.request)
-        self._must_take_cookie()
-        members = self._new_session(options)
-        earlier = None if "actor" in members else self._earlier_token()
-        answer = await self._start(user_id, members, earlier)
-        if earlier is not None:
-            for token in dict.fromkeys((earlier, *self.state.tokens, *self._refresh_tokens.revocable)):
-                if token != earlier:
+        self._require_unsent_headers()
+        fields = self._login_fields(options)
+        previous_token = None if "actor" in fields else self._previous_token()
+        response = await self._start(user_id, fields, previous_token)
+        if previous_token is not None:
+            for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
+                if token != previous_token:
                     await self._nodes.client.revoke(session_token=token, reason=REPLACED)
                 self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
             self._refresh_tokens.clear()
-        await self._end_retired(REPLACED)
-        if "refresh_token" in answer:
+        await self._revoke_retired_tokens(REPLACED)
+        if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
-            self._refresh_tokens.deliver(answer["refresh_token"], answer["session"])
-            self._enter_rotating(self.web.identifier.fresh(None, answer))
+            self._refresh_tokens.deliver(response["refresh_token"], response["session"])
+            self._set_rotating_identity(self.web.identifier.fresh(None, response))
             return
-        self.state.identity = self.web.identifier.fresh(answer["session_token"], answer)
+        self.state.identity = self.web.identifier.fresh(response["session_token"], response)
         self.state.by_cookie, self.state.end = True, None
-        self._set_cookie(answer)
+        self._set_cookie(response)
 
-    async def _end_retired(self, reason: str) -> None:
+    async def _revoke_retired_tokens(self, reason: str) -> None:
         """These sessions would otherwise return if ``domain`` were changed back."""
         for token in self.state.retired_tokens:
             await self._nodes.client.revoke(session_token=token, reason=reason)
         self.state.retired_tokens = []
 
-    def _earlier_token(self) -> str | None:
+    def _previous_token(self) -> str | None:
         identity, bearer = self.state.read(), self.state.bearer
         if identity is not None and self.state.by_cookie:
             return identity.token
         cookies = (*self._refresh_tokens.revocable, *self.state.tokens)
         return next(iter(cookies), bearer if bearer and is_session_token(bearer) else None)
 
-    async def _start(self, user_id: str, members: Any, earlier: str | None) -> SessionAnswer:
+    async def _start(self, user_id: str, fields: Any, previous_token: str | None) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
         client = self._nodes.client
-        if earlier is not None:
+        if previous_token is not None:
             try:
-                return await client.start(user_id, **{**members, "replaces_token": earlier})
+                return await client.start(user_id, **{**fields, "replaces_token": previous_token})
             except RequestRefused as error:
                 if error.status != 400:  # A node of an earlier release does not know the member.
                     raise
         try:
-            answer = await client.start(user_id, **members)
+            response = await client.start(user_id, **fields)
         except RequestRefused as error:
-            if own := re.match(r'audience: .* have the audience "(.+)"', str(error)):
-                problem = f"sessions of this API key have the audience {own[1]}, and no other"
-                raise wrong_setting(f"{problem}; set CURFEW_AUDIENCE to {own[1]}") from None
+            if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
+                problem = f"sessions of this API key have the audience {match[1]}, and no other"
+                raise wrong_setting(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
             raise
-        if earlier is not None:
-            await client.revoke(session_token=earlier, reason=REPLACED)
-        return answer
+        if previous_token is not None:
+            await client.revoke(session_token=previous_token, reason=REPLACED)
+        return response
 
     @Noted
     async def refresh(self, token: str | None = None) -> None:
@@ -144,30 +144,30 @@ class AsyncSession(Visitor):
         """
         # A refresh changes state even if the application serves it on a GET route.
         self.web.refuse_cross_site(dataclasses.replace(self.state.request, method="POST"), is_login=False)
-        self._must_take_cookie()
+        self._require_unsent_headers()
         if token is None:
             identity = await self._refresh_from_cookie()
         else:
-            identity, answer = await self.web.identifier.refresh(self._nodes, read_refresh_token(token))
-            self.state.refresh_token = answer.get("refresh_token")
-        self._enter_rotating(identity)
+            identity, response = await self.web.identifier.refresh(self._nodes, read_refresh_token(token))
+            self.state.refresh_token = response.get("refresh_token")
+        self._set_rotating_identity(identity)
 
     async def _refresh_from_cookie(self) -> Identity:
         """Never deletes a rejected cookie, because the browser may have received a newer one in the meantime."""
         rejection = LoginRequired("the request has no refresh token; log in first", code="token_missing", status=401)
         for token, name in self._refresh_tokens.found.items():
             try:
-                identity, answer = await self.web.identifier.refresh(self._nodes, token)
+                identity, response = await self.web.identifier.refresh(self._nodes, token)
             except LoginRequired as error:
                 rejection = error
                 continue
-            if "refresh_token" in answer:
+            if "refresh_token" in response:
                 # Keep the cookie's name, because a leftover token would later look like a stolen copy.
-                self._refresh_tokens.set_cookie(name, answer["refresh_token"], answer["session"])
+                self._refresh_tokens.set_cookie(name, response["refresh_token"], response["session"])
             return identity
         raise rejection
 
-    def _enter_rotating(self, identity: Identity) -> None:
+    def _set_rotating_identity(self, identity: Identity) -> None:
         state = self.state
         state.identity, state.by_cookie, state.end, state.has_issued_tokens = identity, False, None, True
 
@@ -180,9 +180,9 @@ class AsyncSession(Visitor):
             else:
                 await self._nodes.client.revoke(session_token=token, reason="logout")
         # The logout now depends on the JWT alone, and an invalid one revokes nothing.
-        refused = self.state.refused if self.state.bearer is None else None
-        if kept and refused is not None and refused.code not in ("session_revoked", "session_expired"):
-            raise refused
+        rejection = self.state.refused if self.state.bearer is None else None
+        if kept and rejection is not None and rejection.code not in ("session_revoked", "session_expired"):
+            raise rejection
         self._refresh_tokens.clear(kept)
 
     @Noted
@@ -201,14 +201,16 @@ class AsyncSession(Visitor):
         await self._revoke_refresh_cookies()
         if identity is not None:
             await client.revoke(session_id=identity.session.session_id, reason="logout")
-        ended = (identity.token, identity.jwt) if identity else ()
-        for credential in [it for it in (*state.tokens, bearer) if it is not None and it not in ended]:
+        revoked = (identity.token, identity.jwt) if identity else ()
+        for credential in [
+            candidate for candidate in (*state.tokens, bearer) if candidate is not None and candidate not in revoked
+        ]:
             if is_session_token(credential):
                 await client.revoke(session_token=credential, reason="logout")
                 self.web.identifier.memory.forget(key_of(credential))
             else:
                 await self._revoke_by_jwt(credential)
-        await self._end_retired("logout")
+        await self._revoke_retired_tokens("logout")
         self.forget()
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
@@ -229,7 +231,7 @@ class AsyncSession(Visitor):
         else:
             await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
             await self._revoke_refresh_cookies()
-            await self._end_retired("logout")
+            await self._revoke_retired_tokens("logout")
             self.forget()
 
     def require(
@@ -254,12 +256,12 @@ class AsyncSession(Visitor):
         if identity.token is None:
             raise StepUpNeeded(acr, max_age_seconds)
         try:  # The session may have a newer factor than its JWT.
-            answer = await self._nodes.client.authenticate(
+            response = await self._nodes.client.authenticate(
                 session_token=identity.token, required_acr=acr, max_factor_age_seconds=max_age_seconds
             )
         except StepUpRequired:
             raise StepUpNeeded(acr, max_age_seconds) from None
-        self.state.identity = self.web.identifier.fresh(identity.token, answer)
+        self.state.identity = self.web.identifier.fresh(identity.token, response)
 
     @Noted
     async def extend(self, seconds: int) -> None:
@@ -267,11 +269,11 @@ class AsyncSession(Visitor):
         token = self.state.logged_in().token
         if token is None:
             raise LoginRequired("send the session token instead of a JWT", code="token_missing", status=401)
-        self._must_take_cookie()
-        answer = await self._nodes.client.authenticate(session_token=token, extend_seconds=seconds)
-        self.state.identity = self.web.identifier.fresh(token, answer)
+        self._require_unsent_headers()
+        response = await self._nodes.client.authenticate(session_token=token, extend_seconds=seconds)
+        self.state.identity = self.web.identifier.fresh(token, response)
         if self.state.by_cookie:
-            self._set_cookie({**answer, "session_token": token})
+            self._set_cookie({**response, "session_token": token})
 
     @Noted
     async def add_factor(self, method: str) -> None:
@@ -283,26 +285,26 @@ class AsyncSession(Visitor):
         """Changes the session's ``claims`` or ``attributes``. ``apply="now"`` invalidates earlier JWTs immediately."""
         identity = self.state.logged_in()
         if changes.get("add_factor"):
-            self._must_take_cookie()
-        answer = await self._nodes.client.change(identity.session.session_id, **changes)
-        if "refresh_token" in answer:
-            await self._finish_step_up(answer)
+            self._require_unsent_headers()
+        response = await self._nodes.client.change(identity.session.session_id, **changes)
+        if "refresh_token" in response:
+            await self._finish_step_up(response)
             return
-        if "session_token" in answer and identity.token is not None:
+        if "session_token" in response and identity.token is not None:
             self.web.identifier.memory.forget(key_of(identity.token))
-            self.state.identity = dataclasses.replace(identity, token=answer["session_token"])
+            self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
-                self._set_cookie(answer)
-        await self._read_again(answer.get("session_token") or identity.token)
+                self._set_cookie(response)
+        await self._reload_jwt(response.get("session_token") or identity.token)
 
     async def _finish_step_up(self, changed: SessionAnswer) -> None:
         """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
         self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
         with contextlib.suppress(Unavailable):
-            identity, answer = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
-            if "refresh_token" in answer:
-                self._refresh_tokens.deliver(answer["refresh_token"], answer["session"])
-            self._enter_rotating(identity)
+            identity, response = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
+            if "refresh_token" in response:
+                self._refresh_tokens.deliver(response["refresh_token"], response["session"])
+            self._set_rotating_identity(identity)
 
     async def ended(self) -> None:
         """Waits until the session has ended. Until then, its JWT is renewed, and its claims follow each change."""
@@ -319,22 +321,22 @@ class AsyncSession(Visitor):
 
         With the session, an event stream ends, and a download breaks.
         """
-        end, rest = asyncio.ensure_future(self.time_to_cut()), aiter(parts)
-        part = asyncio.ensure_future(_next(rest))
+        session_end, iterator = asyncio.ensure_future(self.time_to_cut()), aiter(parts)
+        chunk = asyncio.ensure_future(_next_chunk(iterator))
         try:
             while True:
-                await asyncio.wait({part, end}, return_when=asyncio.FIRST_COMPLETED)
-                if end.done():
-                    end.result()
+                await asyncio.wait({chunk, session_end}, return_when=asyncio.FIRST_COMPLETED)
+                if session_end.done():
+                    session_end.result()
                     end_response(self.state)
                     return
-                if not part.result():
+                if not chunk.result():
                     return
-                yield part.result()[0]
-                part = asyncio.ensure_future(_next(rest))
+                yield chunk.result()[0]
+                chunk = asyncio.ensure_future(_next_chunk(iterator))
         finally:
-            part.cancel()
-            end.cancel()
+            chunk.cancel()
+            session_end.cancel()
 
     async def time_to_cut(self) -> None:
         """Internal. Waits until the session has ended, and a download has had its time to finish."""
@@ -350,43 +352,43 @@ class AsyncSession(Visitor):
         now = self.web.verifier.now
         renew = renew or now() >= _renewal_time(identity.session.claims)
         try:
-            newer = await self.web.identifier.again(self._nodes, identity, renew=renew)
+            renewed = await self.web.identifier.again(self._nodes, identity, renew=renew)
         except CurfewError as error:
             has_ended = isinstance(error, LoginRequired) or now() >= identity.session.expires_at.timestamp()
             if has_ended and state.identity is identity:
                 state.end = error
         else:
-            if state.identity is identity and newer.jwt != identity.jwt:
-                state.identity = newer
+            if state.identity is identity and renewed.jwt != identity.jwt:
+                state.identity = renewed
         return state.identity is not None and state.end is None
 
     async def _wait_for_revocation(self, identity: Identity) -> bool:
         """Returns whether the session was revoked, at the latest when it is time to look for a change."""
-        loop, news = asyncio.get_running_loop(), asyncio.Event()
+        loop, wakeup = asyncio.get_running_loop(), asyncio.Event()
         codes: list[str] = []
 
-        def tell(code: str) -> None:
+        def on_revocation(code: str) -> None:
             if code == "session_revoked":
                 codes.append(code)
                 with contextlib.suppress(RuntimeError):  # The event loop has ended.
-                    loop.call_soon_threadsafe(news.set)
+                    loop.call_soon_threadsafe(wakeup.set)
 
-        unwatch = self.web.verifier.watch(identity.session, tell)
-        timer = loop.call_later(LOOK_SECONDS, news.set)
+        unwatch = self.web.verifier.watch(identity.session, on_revocation)
+        timer = loop.call_later(LOOK_SECONDS, wakeup.set)
         try:
-            await news.wait()
+            await wakeup.wait()
         finally:
             timer.cancel()
             unwatch()
         return bool(codes)
 
-    async def _read_again(self, token: str | None) -> None:
+    async def _reload_jwt(self, token: str | None) -> None:
         """Gets the JWT that has the change. If no node answers, the next request gets it."""
         if token is not None:
             self.web.identifier.memory.forget(key_of(token))
             with contextlib.suppress(Unavailable):
-                answer = await self._nodes.client.authenticate(session_token=token)
-                self.state.identity = self.web.identifier.fresh(token, answer)
+                response = await self._nodes.client.authenticate(session_token=token)
+                self.state.identity = self.web.identifier.fresh(token, response)
 
     @Noted
     async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
@@ -403,38 +405,40 @@ class AsyncSession(Visitor):
         if self.state.by_cookie or self.state.tokens:
             self.web.delete_cookie(self.state)
 
-    def _must_take_cookie(self) -> None:
+    def _require_unsent_headers(self) -> None:
         if self.state.has_begun:
             raise RuntimeError("the response has already started, so the cookie cannot be set; call this earlier")
 
-    def _set_cookie(self, answer: SessionAnswer) -> None:
-        token, session = answer["session_token"], answer["session"]
+    def _set_cookie(self, response: SessionAnswer) -> None:
+        token, session = response["session_token"], response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
         self.web.set_cookie(self.state, token, max_age_of(session))
 
-    def _new_session(self, options: LoginOptions) -> Any:
+    def _login_fields(self, options: LoginOptions) -> Any:
         request = self.state.request
         device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
-        known = {name: value for name, value in device.items() if value}
-        members: dict[str, Any] = {**options, "attributes": {**known, **(options.get("attributes") or {})}}
-        members["audience"] = options.get("audience") or [self.web.audience]
-        members["factors"] = [{"method": it} if isinstance(it, str) else it for it in options.get("factors", ())]
-        if (mode := members.pop("rotation", None)) is not None:
+        device_attributes = {name: value for name, value in device.items() if value}
+        fields: dict[str, Any] = {**options, "attributes": {**device_attributes, **(options.get("attributes") or {})}}
+        fields["audience"] = options.get("audience") or [self.web.audience]
+        fields["factors"] = [
+            {"method": factor} if isinstance(factor, str) else factor for factor in options.get("factors", ())
+        ]
+        if (mode := fields.pop("rotation", None)) is not None:
             if mode not in ("cookie", "body"):
                 raise ValueError('rotation must be "cookie" or "body"')
-            members["rotation"], members["attributes"][DELIVERY_ATTRIBUTE] = True, mode
+            fields["rotation"], fields["attributes"][DELIVERY_ATTRIBUTE] = True, mode
         if "actor" in options:
-            members["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
-        return members
+            fields["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
+        return fields
 
 
-async def _next(parts: AsyncIterator[T]) -> list[T]:
+async def _next_chunk(parts: AsyncIterator[T]) -> list[T]:
     """The next part, or nothing at the end. A task cannot raise ``StopAsyncIteration``."""
-    async for part in parts:
-        return [part]
+    async for chunk in parts:
+        return [chunk]
     return []
 
 
 def _renewal_time(claims: dict[str, Any]) -> float:
-    start, end = int(claims["iat"]), int(claims["exp"])
-    return start + (end - start) * RENEW_AFTER
+    issued_at, expires_at = int(claims["iat"]), int(claims["exp"])
+    return issued_at + (expires_at - issued_at) * RENEW_AFTER

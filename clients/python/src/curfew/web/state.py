@@ -111,7 +111,7 @@ class LoginState:
 
         A public response stays in caches. They would delete the cookies of other users with it.
         """
-        is_late = self.is_tidying and not self._is_prompt()
+        is_late = self.is_tidying and not self._can_delete_cookie()
         if self.identity is None and (is_late or caching.is_public(cache_control)):
             return None
         return self.set_cookie
@@ -131,7 +131,7 @@ class LoginState:
             return changes, []
         return {**changes, **caching.NEVER_STORED}, cookies
 
-    def _is_prompt(self) -> bool:
+    def _can_delete_cookie(self) -> bool:
         return (
             not self.request.is_from_script
             and time.monotonic() - self.entered_at <= HANDLER_PROMPT_SECONDS

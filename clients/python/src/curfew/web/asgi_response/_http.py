@@ -43,7 +43,7 @@ async def send_with_cors(answer: Answer, app: Any, scope: Any, receive: Any, sen
         await send_answer(answer, send)
 
     for _ in range(LAYERS_MAX):
-        if any(kind.__name__ == "CORSMiddleware" for kind in type(app).__mro__) and scope["method"] != "OPTIONS":
+        if any(base.__name__ == "CORSMiddleware" for base in type(app).__mro__) and scope["method"] != "OPTIONS":
             cors = copy.copy(app)
             cors.app = respond
             await cors(scope, receive, send)
@@ -55,7 +55,7 @@ async def send_with_cors(answer: Answer, app: Any, scope: Any, receive: Any, sen
     await send_answer(answer, send)
 
 
-class _BreakingPart(dict[str, Any]):
+class _AbortingMessage(dict[str, Any]):
     """A part of a body that raises in the code that reads it.
 
     Around this package, ``BaseHTTPMiddleware`` of Starlette completes a response before it passes on an error.
@@ -73,7 +73,7 @@ class Response:
         self._state = session.state
         self._app, self._scope, self._receive, self._send = app, scope, receive, send
         self._timer: asyncio.TimerHandle | None = None
-        self._guard: asyncio.Task[None] | None = None
+        self._watcher: asyncio.Task[None] | None = None
         self._task = asyncio.current_task()
         self._has_cancelled = False
         self._is_replaced = False
@@ -82,19 +82,19 @@ class Response:
     async def serve(self) -> None:
         """Runs the application."""
         try:
-            await self._app(self._scope, self._receive, self._pass_on)
+            await self._app(self._scope, self._receive, self._forward)
         except asyncio.CancelledError:
             # Since Python 3.11, a task counts its cancellations. The server may have cancelled it too.
             if not self._has_cancelled or getattr(asyncio.current_task(), "uncancel", int)() > 0:
                 raise
         except Exception as error:
-            if not self._state.has_begun and await self._refuse(error):
+            if not self._state.has_begun and await self._send_error(error):
                 return
-            is_answered = self._is_replaced and isinstance(error, CurfewError)
-            if not (self._has_cancelled or self._state.is_cut or is_answered):
+            is_handled = self._is_replaced and isinstance(error, CurfewError)
+            if not (self._has_cancelled or self._state.is_cut or is_handled):
                 raise
         finally:
-            self._close()
+            self._stop_watching()
         if self._has_cancelled or self._state.is_cut:
             await self._end()
 
@@ -103,11 +103,11 @@ class Response:
             end_response(self._state)
         except SessionHasEnded:
             with contextlib.suppress(SessionHasEnded):
-                await self._send(_BreakingPart(type="http.response.body", body=b"", more_body=True))
+                await self._send(_AbortingMessage(type="http.response.body", body=b"", more_body=True))
             raise
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    async def _pass_on(self, message: Message) -> None:
+    async def _forward(self, message: Message) -> None:
         if self._has_cancelled or self._state.is_cut:
             raise SessionHasEnded
         if self._is_replaced:
@@ -116,7 +116,7 @@ class Response:
             # Starlette and Litestar send their 500 while they handle the error.
             raised = sys.exc_info()[1]
             error = raised if isinstance(raised, CurfewError) else self._state.error
-            if message["status"] == 500 and await self._refuse(error, _headers(message)):
+            if message["status"] == 500 and await self._send_error(error, _headers(message)):
                 self._is_replaced = True
                 return
             if self._state.identity is not None:
@@ -127,39 +127,48 @@ class Response:
                 if self._state.has_unstarted_check():
                     self._state.refuse_missing_await()
             if not message.get("more_body"):
-                self._close()
-        await self._send_finished(message)
+                self._stop_watching()
+        await self._send_with_session_headers(message)
 
-    async def _refuse(self, error: BaseException | None, of_500: list[tuple[str, str]] | None = None) -> bool:
+    async def _send_error(
+        self, error: BaseException | None, original_headers: list[tuple[str, str]] | None = None
+    ) -> bool:
         """Sends the response to an error of this package. Returns whether there is one."""
-        answer = isinstance(error, CurfewError) and answer_to(error, self._state.request, self._session.web.login_url)
-        if not answer:
+        response = isinstance(error, CurfewError) and answer_to(error, self._state.request, self._session.web.login_url)
+        if not response:
             return False
-        answer.headers.update({name: it for name, it in of_500 or () if name.startswith(("access-control-", "vary"))})
-        await send_with_cors(answer, self._app, self._scope, self._receive, self._send_finished)
+        response.headers.update(
+            {name: value for name, value in original_headers or () if name.startswith(("access-control-", "vary"))}
+        )
+        await send_with_cors(response, self._app, self._scope, self._receive, self._send_with_session_headers)
         return True
 
-    async def _send_finished(self, message: Message) -> None:
+    async def _send_with_session_headers(self, message: Message) -> None:
         if message["type"] == "http.response.start":
             headers = _headers(message)
-            changes, cookies = self._state.finish(lambda name: ", ".join(it for key, it in headers if key == name))
+            changes, cookies = self._state.finish(
+                lambda name: ", ".join(value for key, value in headers if key == name)
+            )
             changes = {name.lower(): value for name, value in changes.items()}
             headers = [(name, value) for name, value in headers if name not in changes]
             headers += [(name, value) for name, value in changes.items() if value is not None]
             headers += [("set-cookie", cookie) for cookie in cookies]
-            message = {**message, "headers": [(name.encode("latin-1"), it.encode("latin-1")) for name, it in headers]}
+            message = {
+                **message,
+                "headers": [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers],
+            }
         await self._send(message)
 
-    def _close(self) -> None:
+    def _stop_watching(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self._guard is not None:
-            self._guard.cancel()
+        if self._watcher is not None:
+            self._watcher.cancel()
 
     def _watch(self) -> None:
-        self._guard = asyncio.create_task(self._end_with_session())
+        self._watcher = asyncio.create_task(self._cancel_when_session_ends())
 
-    async def _end_with_session(self) -> None:
+    async def _cancel_when_session_ends(self) -> None:
         try:
             await self._session.time_to_cut()
         except Exception:

@@ -29,7 +29,7 @@ class Socket:
     def __init__(self, session: AsyncSession, send: Send) -> None:
         self._session = session
         self._send = send
-        self._guard: asyncio.Task[None] | None = None
+        self._watcher: asyncio.Task[None] | None = None
         self.is_cut = False
         session.state.ends_cleanly = True
 
@@ -42,14 +42,14 @@ class Socket:
             self.close()
         await self._send(message)
         if message["type"] == "websocket.accept" and self._session.state.identity is not None:
-            self._guard = asyncio.create_task(self._end_with_session())
+            self._watcher = asyncio.create_task(self._close_when_session_ends())
 
     def close(self) -> None:
         """Ends the watch on the session."""
-        if self._guard is not None:
-            self._guard.cancel()
+        if self._watcher is not None:
+            self._watcher.cancel()
 
-    async def _end_with_session(self) -> None:
+    async def _close_when_session_ends(self) -> None:
         await self._session.ended()
         self.is_cut = True
         if isinstance(self._session.state.end, (LoginRequired, type(None))):

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from servers import Server
 
 
-def test_user_sees_and_ends_the_session_of_support(shop: Server) -> None:
+def test_user_can_see_and_revoke_impersonation_session(shop: Server) -> None:
     with shop.browser() as staff, shop.browser() as user:
         assert staff.post("/act-as/una").status_code == 401
         assert staff.post("/login?user=sam").is_success
@@ -19,8 +19,8 @@ def test_user_sees_and_ends_the_session_of_support(shop: Server) -> None:
         assert staff.post("/act-as/una").is_success, shop.log()
         me = staff.get("/me").json()
         assert (me["user_id"], me["claims"]["act"]["sub"]) == ("una", "sam")
-        refused = staff.get("/devices")
-        assert (refused.status_code, refused.json()["code"]) == (403, "insufficient_scope")
+        rejection = staff.get("/devices")
+        assert (rejection.status_code, rejection.json()["code"]) == (403, "insufficient_scope")
 
         page = user.get("/devices", headers={"Accept": "text/html"}).text
         assert "<h2>Support</h2><p>ticket 4711 · 127.0.0.1</p>" in page
@@ -28,7 +28,7 @@ def test_user_sees_and_ends_the_session_of_support(shop: Server) -> None:
         wait_until("support is refused", lambda: staff.get("/me").status_code == 401)
 
 
-def test_session_of_support_ends_with_that_of_the_staff_member(shop: Server) -> None:
+def test_impersonation_ends_when_staff_session_is_revoked(shop: Server) -> None:
     with shop.browser() as staff, shop.browser() as phone:
         assert staff.post("/login?user=sam").is_success
         assert staff.post("/act-as/una").is_success, shop.log()

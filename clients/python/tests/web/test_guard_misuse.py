@@ -21,7 +21,7 @@ from starlette.responses import PlainTextResponse, StreamingResponse
 from starlette.routing import Route
 
 from curfew import SettingsError, asgi, fastapi
-from curfew.django import login_required as of_django
+from curfew.django import login_required as django_login_required
 from curfew.flask import Curfew, login_required
 
 with warnings.catch_warnings():
@@ -39,9 +39,9 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize("guard", [login_required, asgi.login_required])
 def test_decorator_called_with_a_request_fails(guard: Any) -> None:
     with Flask(__name__).test_request_context():
-        for decorator, given in ((guard, request), (guard(acr="aal2"), request), (guard(acr="aal2"), None)):
+        for decorator, argument in ((guard, request), (guard(acr="aal2"), request), (guard(acr="aal2"), None)):
             with pytest.raises(SettingsError, match="is a decorator"):
-                decorator(given)
+                decorator(argument)
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -71,25 +71,27 @@ def test_methods_stay_coroutine_functions(curfew: StandIn) -> None:
 
 def wrap(view: Any) -> Any:
     """Any other decorator."""
-    return functools.wraps(view)(lambda *given: view(*given))
+    return functools.wraps(view)(lambda *args: view(*args))
 
 
 @pytest.mark.usefixtures("curfew")
 @pytest.mark.parametrize("between", [lambda view: view, wrap, login_required])
 @pytest.mark.parametrize("kind", ["route", "hook", "event"])
 def test_guard_above_a_flask_route_fails(kind: str, between: Any) -> None:
-    app, part = Flask(__name__), Blueprint("part", __name__)
+    app, blueprint = Flask(__name__), Blueprint("part", __name__)
     app.testing = True
     Curfew(app)
 
-    register = {"route": part.get("/above"), "hook": part.before_request, "event": SocketIO(app).on("who")}[kind]
+    register = {"route": blueprint.get("/above"), "hook": blueprint.before_request, "event": SocketIO(app).on("who")}[
+        kind
+    ]
 
     def above() -> str:
         return "secret"
 
     above = login_required(between(register(above)))
 
-    app.register_blueprint(part)
+    app.register_blueprint(blueprint)
     app.add_url_rule("/other", "other", lambda: "other")
     for path in ("/other", "/above"):
         with pytest.raises(RuntimeError, match="does not guard above; put it below the route"):
@@ -97,7 +99,7 @@ def test_guard_above_a_flask_route_fails(kind: str, between: Any) -> None:
 
 
 @pytest.mark.usefixtures("curfew")
-def test_flask_view_may_be_open_and_guarded() -> None:
+def test_flask_view_can_serve_public_and_guarded_routes() -> None:
     app = Flask(__name__)
     Curfew(app)
 
@@ -111,13 +113,13 @@ def test_flask_view_may_be_open_and_guarded() -> None:
         login_required(MethodView)
 
 
-def wrap_without_a_trace(view: Any) -> Any:
-    return lambda *given: view(*given)
+def wrap_without_metadata(view: Any) -> Any:
+    return lambda *args: view(*args)
 
 
 @pytest.mark.usefixtures("curfew")
-@pytest.mark.parametrize("guard", [login_required, of_django])
-@pytest.mark.parametrize("between", [lambda view: view, wrap, wrap_without_a_trace])
+@pytest.mark.parametrize("guard", [login_required, django_login_required])
+@pytest.mark.parametrize("between", [lambda view: view, wrap, wrap_without_metadata])
 def test_guard_between_two_flask_routes_fails(guard: Any, between: Any) -> None:
     app = Flask(__name__)
     app.testing = True
@@ -136,21 +138,21 @@ def test_guard_between_two_flask_routes_fails(guard: Any, between: Any) -> None:
 
 @pytest.mark.usefixtures("curfew")
 def test_one_flask_application_may_guard_shared_views() -> None:
-    part, closed, public = Blueprint("part", __name__), Flask(__name__), Flask(__name__)
+    blueprint, guarded, public = Blueprint("part", __name__), Flask(__name__), Flask(__name__)
 
-    @part.get("/")
+    @blueprint.get("/")
     def page() -> str:
         return "page"
 
-    for app in (closed, public):
+    for app in (guarded, public):
         Curfew(app)
-        app.register_blueprint(part)
-    closed.view_functions["part.page"] = login_required(page)
-    assert [app.test_client().get("/").status_code for app in (public, closed)] == [200, 401]
+        app.register_blueprint(blueprint)
+    guarded.view_functions["part.page"] = login_required(page)
+    assert [app.test_client().get("/").status_code for app in (public, guarded)] == [200, 401]
 
 
 @pytest.mark.usefixtures("curfew")
-def test_guarded_hook_before_the_extension_says_so() -> None:
+def test_guarded_hook_registered_before_extension_fails() -> None:
     app = Flask(__name__)
     app.testing = True
     app.before_request(login_required(lambda: None))
@@ -160,9 +162,9 @@ def test_guarded_hook_before_the_extension_says_so() -> None:
 
 
 @pytest.mark.usefixtures("curfew")
-@pytest.mark.parametrize("guard", [login_required, of_django])
+@pytest.mark.parametrize("guard", [login_required, django_login_required])
 @pytest.mark.parametrize("framework", [FastAPI, lambda: Quart(__name__)])
-def test_foreign_guard_above_an_asgi_route_fails(guard: Any, framework: Any) -> None:
+def test_other_frameworks_guard_above_an_asgi_route_fails(guard: Any, framework: Any) -> None:
     app = framework()
 
     @guard  # type: ignore[untyped-decorator]
@@ -184,7 +186,7 @@ def indirect(user: Any = Depends(optional)) -> None: ...  # noqa: B008
 @pytest.mark.usefixtures("curfew")
 @pytest.mark.parametrize("view", [optional, typed, untyped, listed, indirect])
 @pytest.mark.parametrize("place", ["route", "router", "mount", "socket"])
-def test_visitor_cannot_choose_the_user(view: Any, place: str) -> None:
+def test_user_parameter_that_client_could_supply_is_rejected(view: Any, place: str) -> None:
     app, router, inner = FastAPI(), APIRouter(), FastAPI()
     app.add_middleware(fastapi.CurfewMiddleware)
     register: Any = {"route": app.get, "router": router.get, "mount": inner.get, "socket": router.websocket}[place]
@@ -237,13 +239,20 @@ def test_asgi_guard_above_a_route_fails() -> None:
         fastapi.login_required(FastAPI().get("/")(bare))  # type: ignore[arg-type]
 
 
-async def terse(s: Any, r: Any, w: Any) -> None: ...
+async def app_with_short_parameter_names(s: Any, r: Any, w: Any) -> None: ...
 
 
-def test_asgi_guard_takes_each_kind_of_application() -> None:
+def test_asgi_guard_accepts_every_kind_of_application() -> None:
     async def plain(scope: Any, _receive: Any, _send: Any) -> None: ...
 
-    for app in (plain, terse, wrap(plain), lambda *given: plain(*given), FastAPI(), asgi.devices):
+    for app in (
+        plain,
+        app_with_short_parameter_names,
+        wrap(plain),
+        lambda *args: plain(*args),
+        FastAPI(),
+        asgi.devices,
+    ):
         assert callable(asgi.login_required(app))
 
 
@@ -255,7 +264,13 @@ def test_guards_without_their_middleware_fail() -> None:
     with pytest.raises(RuntimeError, match=r"add `Curfew\(app\)`"):
         flask.test_client().get("/")
     outside: Any = asgi.login_required(asgi.CurfewMiddleware(FastAPI()))
-    for app in (outside, *(shop(it) for it in (Depends(fastapi.login_required), fastapi.require(acr="aal2")))):
+    for app in (
+        outside,
+        *(
+            app_with_dependency(dependency)
+            for dependency in (Depends(fastapi.login_required), fastapi.require(acr="aal2"))
+        ),
+    ):
         with pytest.raises(RuntimeError, match="did not pass through CurfewMiddleware"):
             TestClient(app).get("/")
 
@@ -272,9 +287,9 @@ def test_guards_without_their_middleware_fail() -> None:
     ],
 )
 @pytest.mark.usefixtures("curfew")
-def test_misplaced_dependency_lets_no_visitor_in(dependency: Any) -> None:
+def test_misplaced_dependency_denies_anonymous_requests(dependency: Any) -> None:
     try:
-        app = shop(dependency)
+        app = app_with_dependency(dependency)
     except Exception:
         return  # FastAPI refuses it at the start.
     client = TestClient(asgi.CurfewMiddleware(app), raise_server_exceptions=False)
@@ -291,13 +306,13 @@ def test_decorator_among_litestar_guards_fails(guard: Any) -> None:
     assert TestClient(asgi.CurfewMiddleware(Litestar([secret]))).get("/").status_code == 500
 
 
-def shop(dependency: Any) -> FastAPI:
+def app_with_dependency(dependency: Any) -> FastAPI:
     app = FastAPI()
     app.get("/", dependencies=[dependency])(lambda: "secret")
     return app
 
 
-def test_session_as_a_condition_gets_a_warning(curfew: StandIn) -> None:
+def test_truth_testing_an_anonymous_session_warns(curfew: StandIn) -> None:
     async def view(request: Request) -> PlainTextResponse:
         return PlainTextResponse("in" if request.state.curfew else "out")
 

@@ -9,34 +9,34 @@ from typing import TYPE_CHECKING
 
 from .. import _process
 from ..settings import STAND_IN_KEY
-from .caller import Caller
 from .clock import Clocks
-from .feed import NO_ANSWER_YET, Feed, log
+from .feed import NO_RESPONSE_YET, Feed, log
 from .follower import Follower
-from .keys import prepare_reading
+from .keys import preload_key_parsers
 from .nodes import Nodes
+from .requester import Requester
 
 if TYPE_CHECKING:
     from ..settings import Settings
 
-START_SECONDS = 2.0
+STARTUP_WAIT_SECONDS = 2.0
 """How long the first requests of a process wait for a verifier that has started only with them."""
-END_SECONDS = 5.0
+JOIN_TIMEOUT_SECONDS = 5.0
 NO_THREADS = "uWSGI runs without threads, so the verifier cannot follow the cluster; start uWSGI with --enable-threads"
 
 
-class Following:
+class Subscription:
     """The feed of a verifier in one process. Nothing runs before :meth:`start`."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._lock = threading.Lock()
         self._follower: Follower | None = None
-        self._waits_until = 0.0
-        stand_in = _process.stand_in
-        self.feed = stand_in.store.feeds.open(settings) if stand_in else Feed(settings, Clocks())
-        self.has_started = stand_in is not None or settings.api_key == STAND_IN_KEY
-        weakref.finalize(self, _let_end, self.feed).atexit = False
+        self._startup_deadline = 0.0
+        fake_cluster = _process.fake_cluster
+        self.feed = fake_cluster.store.feeds.open(settings) if fake_cluster else Feed(settings, Clocks())
+        self.has_started = fake_cluster is not None or settings.api_key == STAND_IN_KEY
+        weakref.finalize(self, _request_stop, self.feed).atexit = False
 
     def start(self, *, is_late: bool = False) -> None:
         """Starts the threads, once. ``is_late`` says that a request waits for them already."""
@@ -45,25 +45,25 @@ class Following:
                 return
             self.has_started = True
             if not _process.can_run_threads() and not _process.is_uwsgi_master():
-                self.feed.trouble = NO_THREADS
+                self.feed.last_error = NO_THREADS
                 log.warning(NO_THREADS)
                 return
-            self._waits_until = time.monotonic() + START_SECONDS if is_late else 0.0
-        prepare_reading()
+            self._startup_deadline = time.monotonic() + STARTUP_WAIT_SECONDS if is_late else 0.0
+        preload_key_parsers()
         self._follower = Follower(self.feed, Nodes(self._settings.nodes))
-        caller = Caller(self.feed, self._settings.nodes)
-        for name, run in (("curfew-feed", self._follower.run), ("curfew-calls", caller.run)):
+        requester = Requester(self.feed, self._settings.nodes)
+        for name, run in (("curfew-feed", self._follower.run), ("curfew-calls", requester.run)):
             self.feed.start_thread(name, run)
 
     def wait_for_start(self) -> None:
         """After a late start, waits until the verifier is fresh or a node has failed."""
         feed = self.feed
-        if not self._waits_until:
+        if not self._startup_deadline:
             return
         with feed.changed:
-            left = self._waits_until - time.monotonic()
-            feed.changed.wait_for(lambda: feed.is_ready() or feed.trouble != NO_ANSWER_YET, max(left, 0))
-        self._waits_until = 0.0
+            remaining = self._startup_deadline - time.monotonic()
+            feed.changed.wait_for(lambda: feed.is_ready() or feed.last_error != NO_RESPONSE_YET, max(remaining, 0))
+        self._startup_deadline = 0.0
 
     def close(self) -> None:
         """Ends the threads soon."""
@@ -75,8 +75,8 @@ class Following:
     def join(self) -> None:
         """Ends the threads, and waits for that."""
         self.close()
-        deadline = time.monotonic() + END_SECONDS
-        while (alive := [it for it in self.feed.threads if it.is_alive()]) and time.monotonic() < deadline:
+        deadline = time.monotonic() + JOIN_TIMEOUT_SECONDS
+        while (alive := [thread for thread in self.feed.threads if thread.is_alive()]) and time.monotonic() < deadline:
             alive[0].join(deadline - time.monotonic())
 
     def abandon(self) -> None:
@@ -85,6 +85,6 @@ class Following:
             self._follower.abandon()
 
 
-def _let_end(feed: Feed) -> None:
+def _request_stop(feed: Feed) -> None:
     """Ends the threads of a verifier that nobody uses any more. It takes no lock: the collector may run anywhere."""
-    feed.must_end = True
+    feed.should_stop = True

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
 
-def test_client_of_fastapi(cluster: Cluster) -> None:
+def test_fastapi_client_stays_logged_in(cluster: Cluster) -> None:
     app = FastAPI()
     app.add_middleware(CurfewMiddleware, nodes=cluster.urls, api_key=cluster.key)
 
@@ -50,7 +50,7 @@ def test_client_of_fastapi(cluster: Cluster) -> None:
                 client.post("/login?user=")
 
 
-def test_client_of_litestar(cluster: Cluster) -> None:
+def test_litestar_client_stays_logged_in(cluster: Cluster) -> None:
     @post("/login")
     async def login(scope: Scope) -> None:
         await session_of(scope).login("ada")
@@ -65,7 +65,7 @@ def test_client_of_litestar(cluster: Cluster) -> None:
         assert client.get("/").text == "ada"
 
 
-def test_error_is_no_exception_outside_starlette(cluster: Cluster) -> None:
+def test_guard_error_does_not_propagate_to_the_server(cluster: Cluster) -> None:
     async def pay(request: Request) -> PlainTextResponse:
         await session_of(request.scope).require(acr="aal2")
         return PlainTextResponse("paid")
@@ -76,7 +76,7 @@ def test_error_is_no_exception_outside_starlette(cluster: Cluster) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-def test_check_without_await_opens_no_page(cluster: Cluster) -> None:
+def test_require_without_await_fails_the_request(cluster: Cluster) -> None:
     async def pay(request: Request) -> PlainTextResponse:
         session_of(request.scope).require(acr="aal2")  # type: ignore[unused-coroutine]
         return PlainTextResponse("paid")
@@ -86,7 +86,7 @@ def test_check_without_await_opens_no_page(cluster: Cluster) -> None:
         client.get("/")
 
 
-def test_client_of_flask_behind_a_proxy(cluster: Cluster) -> None:
+def test_flask_client_logs_in_behind_a_proxy(cluster: Cluster) -> None:
     app = Flask(__name__)
     curfew = Curfew(nodes=cluster.urls, api_key=cluster.key)
     curfew.init_app(app)

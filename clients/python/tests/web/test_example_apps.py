@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from cluster import wait_until
 from commands import COMMANDS
-from page import write_programs
+from page import write_examples
 from servers import Server, serve
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 @pytest.fixture(scope="module")
 def start(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Server]]:
     """Starts each program once, when a test first needs it."""
-    folder = tmp_path_factory.mktemp("page")
-    write_programs(folder)
+    directory = tmp_path_factory.mktemp("page")
+    write_examples(directory)
     with ExitStack() as stack:
         yield functools.cache(
-            lambda name: stack.enter_context(serve(folder, cluster.urls, cluster.key, *COMMANDS[name]))
+            lambda name: stack.enter_context(serve(directory, cluster.urls, cluster.key, *COMMANDS[name]))
         )
 
 
@@ -38,10 +38,10 @@ def server(request: pytest.FixtureRequest, start: Callable[[str], Server]) -> Se
 
 def test_login_lasts_until_logout(server: Server) -> None:
     with server.browser() as browser:
-        refused = browser.get("/")
-        assert (refused.status_code, refused.json()["code"]) == (401, "token_missing"), server.log()
-        assert refused.headers["www-authenticate"] == "Bearer"
-        assert refused.headers["cache-control"] == "no-store"
+        rejection = browser.get("/")
+        assert (rejection.status_code, rejection.json()["code"]) == (401, "token_missing"), server.log()
+        assert rejection.headers["www-authenticate"] == "Bearer"
+        assert rejection.headers["cache-control"] == "no-store"
 
         assert browser.post("/login").is_success, server.log()
         assert "Hello ada" in browser.get("/").text
@@ -50,15 +50,15 @@ def test_login_lasts_until_logout(server: Server) -> None:
         assert browser.get("/").status_code == 401
 
 
-def test_logout_everywhere_ends_other_browsers(server: Server) -> None:
+def test_logout_everywhere_logs_out_other_browsers(server: Server) -> None:
     with server.browser() as phone, server.browser() as laptop:
         assert phone.post("/login").is_success
         assert laptop.post("/login").is_success
         assert phone.get("/").is_success
         assert laptop.post("/logout-everywhere").is_success
 
-        refused = wait_until("the phone is refused", lambda: None if (page := phone.get("/")).is_success else page)
-        assert (refused.status_code, refused.json()["code"]) == (401, "session_revoked")
+        rejection = wait_until("the phone is refused", lambda: None if (page := phone.get("/")).is_success else page)
+        assert (rejection.status_code, rejection.json()["code"]) == (401, "session_revoked")
         # A slow response deletes no cookie, because the browser may have a newer one by then.
         wait_until("the cookie is deleted", lambda: phone.get("/").status_code == 401 and not phone.cookies)
 
@@ -76,9 +76,9 @@ def test_payment_needs_another_factor(server: Server) -> None:
 @pytest.mark.parametrize("server", ["fastapi_app.py"], indirect=True)
 def test_chat_needs_a_login(server: Server) -> None:
     url = server.url.replace("http:", "ws:") + "/chat"
-    with pytest.raises(InvalidStatus) as refused, connect(url, proxy=None):
+    with pytest.raises(InvalidStatus) as rejection, connect(url, proxy=None):
         pass
-    assert refused.value.response.status_code == 401
+    assert rejection.value.response.status_code == 401
     with server.browser() as browser:
         browser.post("/login")
         cookie = {"Cookie": f"session={browser.cookies['session']}"}
@@ -88,7 +88,7 @@ def test_chat_needs_a_login(server: Server) -> None:
 
 
 @pytest.mark.parametrize("server", ["fastapi_app.py", "flask_app.py", "urls.py", "urls.py, asgi"], indirect=True)
-def test_devices_are_shown_and_ended(server: Server) -> None:
+def test_devices_can_be_listed_and_logged_out(server: Server) -> None:
     with server.browser() as phone, server.browser() as laptop:
         assert phone.post("/login").is_success
         assert laptop.post("/login").is_success
@@ -100,7 +100,7 @@ def test_devices_are_shown_and_ended(server: Server) -> None:
 
 
 @pytest.mark.parametrize("server", ["fastapi_app.py"], indirect=True)
-def test_staff_sees_what_the_user_sees(server: Server) -> None:
+def test_staff_can_impersonate_a_user(server: Server) -> None:
     with server.browser() as browser:
         browser.post("/login")
         assert browser.post("/become-admin").is_success

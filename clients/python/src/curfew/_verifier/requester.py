@@ -7,10 +7,10 @@ import random
 from typing import TYPE_CHECKING
 
 from .._http import NodeError
-from .feed import Feed, StatusError, good, log
+from .feed import Feed, StatusError, log, require_ok
 from .keys import KeysError
 from .messages import FeedError
-from .nodes import about, silence_seconds
+from .nodes import idle_timeout_seconds, with_jitter
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,7 +22,7 @@ ANCHOR_SECONDS = 30.0
 ACK_HEARTBEATS = 16
 """An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all."""
 ACK_RETRY_SECONDS = 1.0
-KEYS_SECONDS = 300.0
+KEYS_REFRESH_SECONDS = 300.0
 KEYS_RETRY_MIN_SECONDS = 0.1
 KEYS_RETRY_MAX_SECONDS = 10.0
 NO_KEYS_RETRY_MAX_SECONDS = 1.0
@@ -30,86 +30,89 @@ NO_KEYS_RETRY_MAX_SECONDS = 1.0
 TIMEOUT_SECONDS = 3.0
 
 
-class Caller:
+class Requester:
     """Sends until the verifier is closed."""
 
     def __init__(self, feed: Feed, nodes: tuple[str, ...]) -> None:
         self._feed = feed
         self._nodes = nodes
         self._sender = feed.sender()
-        self._keys_at_us = 0
-        self._keys_retry = KEYS_RETRY_MIN_SECONDS
-        self._keys_wanted = 0
+        self._next_key_fetch_us = 0
+        self._keys_retry_seconds = KEYS_RETRY_MIN_SECONDS
+        self._key_fetches_handled = 0
         self._ack_planned_us = 0
         self._ack_retry_us = 0
-        self._anchor_us = _us(about(ANCHOR_SECONDS))
+        self._anchor_interval_us = _to_micros(with_jitter(ANCHOR_SECONDS))
 
     def run(self) -> None:
         """Never returns before the verifier is closed."""
         feed = self._feed
         while not feed.is_closed:
-            feed.calls_due.clear()
+            feed.requests_due.clear()
             try:
-                wait_us = min(self._keys(), self._ack())
+                wait_us = min(self._refresh_keys_if_due(), self._send_ack_if_due())
             except Exception:
                 log.exception("a background request failed")
-                wait_us = _us(ACK_RETRY_SECONDS)
-            feed.calls_due.wait(min(max(wait_us / 1_000_000, 0), KEYS_SECONDS))
+                wait_us = _to_micros(ACK_RETRY_SECONDS)
+            feed.requests_due.wait(min(max(wait_us / 1_000_000, 0), KEYS_REFRESH_SECONDS))
         self._sender.close()
 
-    def _keys(self) -> int:
+    def _refresh_keys_if_due(self) -> int:
         """Fetches the keys if they are due; returns the microseconds until they are."""
         core, now_us = self._feed.core, self._now_us()
-        is_new_reason = core.keys_wanted > self._keys_wanted
-        if now_us < self._keys_at_us and not is_new_reason:
-            return self._keys_at_us - now_us
-        self._keys_wanted = core.keys_wanted
+        has_new_request = core.key_fetches_requested > self._key_fetches_handled
+        if now_us < self._next_key_fetch_us and not has_new_request:
+            return self._next_key_fetch_us - now_us
+        self._key_fetches_handled = core.key_fetches_requested
         has_issuer = self._fetch_issuer()  # first, because an unknown issuer is a reason to fetch the keys
         if self._fetch_keys() and has_issuer:
-            pause, self._keys_retry = about(KEYS_SECONDS), KEYS_RETRY_MIN_SECONDS
+            pause, self._keys_retry_seconds = with_jitter(KEYS_REFRESH_SECONDS), KEYS_RETRY_MIN_SECONDS
             self._feed.notify()
         else:
-            most = KEYS_RETRY_MAX_SECONDS if self._feed.is_ready() else NO_KEYS_RETRY_MAX_SECONDS
-            pause, self._keys_retry = about(self._keys_retry), min(self._keys_retry * 2, most)
-        self._keys_at_us = self._now_us() + _us(pause)
-        return _us(pause)
+            max_pause = KEYS_RETRY_MAX_SECONDS if self._feed.is_ready() else NO_KEYS_RETRY_MAX_SECONDS
+            pause, self._keys_retry_seconds = (
+                with_jitter(self._keys_retry_seconds),
+                min(self._keys_retry_seconds * 2, max_pause),
+            )
+        self._next_key_fetch_us = self._now_us() + _to_micros(pause)
+        return _to_micros(pause)
 
     def _fetch_keys(self) -> bool:
         """Asks the nodes for the keys until one has them. Returns whether they are up to date."""
         feed, core = self._feed, self._feed.core
-        wanted, changes = core.keys_wanted, core.key_changes
-        outdated: bytes | None = None
-        for node in self._order():
+        requested, changes = core.key_fetches_requested, core.key_changes
+        stale_jwks: bytes | None = None
+        for node in self._nodes_by_preference():
             try:
                 request = feed.get(node, "/.well-known/jwks.json", TIMEOUT_SECONDS, alg="all")
-                response = good(self._sender.send(request))
+                response = require_ok(self._sender.send(request))
                 with feed.lock:
                     if core.key_changes != changes:
                         return False  # the response may be older than the change
                     if response.headers.get("Curfew-Stale") == "true":
-                        outdated = response.body
+                        stale_jwks = response.body
                         continue
-                    core.set_keys(response.body, wanted)
+                    core.set_keys(response.body, requested)
                 return True
             except KeysError as error:
                 log.error("rejected the public keys from %s: %s", node, error)
             except (NodeError, StatusError) as error:
                 log.info("no public keys from %s: %s", node, error)
-        if outdated and not core.keys:
+        if stale_jwks and not core.keys:
             with feed.lock:
-                core.set_keys(outdated, 0)
+                core.set_keys(stale_jwks, 0)
             feed.notify()
         return False
 
     def _fetch_issuer(self) -> bool:
         """Asks the nodes for the issuer, unless it is a setting."""
         feed = self._feed
-        if not feed.core.learns_issuer:
+        if not feed.core.discovers_issuer:
             return True
-        for node in self._order():
+        for node in self._nodes_by_preference():
             try:
                 request = feed.get(node, "/.well-known/openid-configuration", TIMEOUT_SECONDS)
-                issuer = json.loads(good(self._sender.send(request)).body)["issuer"]
+                issuer = json.loads(require_ok(self._sender.send(request)).body)["issuer"]
                 if isinstance(issuer, str) and issuer:
                     feed.core.set_issuer(issuer)
                     return True
@@ -117,12 +120,12 @@ class Caller:
                 log.info("no issuer from %s: %s", node, error)
         return False
 
-    def _order(self) -> Iterator[str]:
+    def _nodes_by_preference(self) -> Iterator[str]:
         """All nodes: first the one that is followed, because it has what it has announced."""
         followed = self._feed.node
         yield from sorted(random.sample(self._nodes, len(self._nodes)), key=lambda node: node != followed)
 
-    def _ack(self) -> int:
+    def _send_ack_if_due(self) -> int:
         """Acknowledges if that is due; returns the microseconds until it is."""
         feed, now = self._feed, self._feed.clocks.read()
         due_us = max(self._ack_due_us(now), self._ack_retry_us)
@@ -132,36 +135,38 @@ class Caller:
         with feed.lock:
             ack = feed.tracker.ack(now)
         if node is None or stream is None or ack is None:
-            return _us(KEYS_SECONDS)
-        body = {"subscriber": ack.subscriber, "index": ack.index, "held_ms": ack.held_ms, "nonce": feed.ask()}
-        timeout = silence_seconds(stream.heartbeat_ms)
+            return _to_micros(KEYS_REFRESH_SECONDS)
+        body = {"subscriber": ack.subscriber, "index": ack.index, "held_ms": ack.held_ms, "nonce": feed.new_nonce()}
+        timeout = idle_timeout_seconds(stream.heartbeat_ms)
         try:
-            response = good(self._sender.send(feed.post(node, "/v1/revocations/ack", timeout, body)))
+            response = require_ok(self._sender.send(feed.post(node, "/v1/revocations/ack", timeout, body)))
             with feed.lock:
                 feed.tracker.read_ack(response.body, ack, feed.clocks.read())
         except (NodeError, StatusError, FeedError) as error:
             log.debug("an acknowledgement failed: %s", error)
-            self._ack_retry_us = self._now_us() + _us(about(ACK_RETRY_SECONDS))
-        self._ack_planned_us, self._anchor_us = 0, _us(about(ANCHOR_SECONDS))
+            self._ack_retry_us = self._now_us() + _to_micros(with_jitter(ACK_RETRY_SECONDS))
+        self._ack_planned_us, self._anchor_interval_us = 0, _to_micros(with_jitter(ANCHOR_SECONDS))
         return 0
 
     def _ack_due_us(self, now: Reading) -> int:
         """When the next acknowledgement is due, by the boot clock."""
         stream = self._feed.tracker.stream
-        if stream is None or not self._feed.tracker.is_listed:
-            return now.boot_us + _us(KEYS_SECONDS)
-        if stream.confirm > stream.acked or stream.anchored is None or stream.anchored.jumps != now.jumps:
+        if stream is None or not self._feed.tracker.has_complete_list:
+            return now.boot_us + _to_micros(KEYS_REFRESH_SECONDS)
+        if stream.confirm > stream.acked or stream.anchored_at is None or stream.anchored_at.jumps != now.jumps:
             return now.boot_us
-        if stream.news > stream.acked:
+        if stream.pending_index > stream.acked:
             # If all verifiers acknowledged at once, that would delay the same revocation on its way to others.
             if not self._ack_planned_us:
-                self._ack_planned_us = now.boot_us + _us(about(stream.heartbeat_ms * ACK_HEARTBEATS / 1000))
-            return min(self._ack_planned_us, stream.anchored.boot_us + self._anchor_us)
-        return stream.anchored.boot_us + self._anchor_us
+                self._ack_planned_us = now.boot_us + _to_micros(
+                    with_jitter(stream.heartbeat_ms * ACK_HEARTBEATS / 1000)
+                )
+            return min(self._ack_planned_us, stream.anchored_at.boot_us + self._anchor_interval_us)
+        return stream.anchored_at.boot_us + self._anchor_interval_us
 
     def _now_us(self) -> int:
         return self._feed.clocks.read().boot_us
 
 
-def _us(seconds: float) -> int:
+def _to_micros(seconds: float) -> int:
     return int(seconds * 1_000_000)

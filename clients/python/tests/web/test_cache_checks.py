@@ -19,27 +19,27 @@ from curfew.flask import Curfew
 pytestmark = pytest.mark.usefixtures("curfew")
 
 
-def test_flask_caching_with_another_setter_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_fails_if_flask_caching_bypasses_the_patch(monkeypatch: pytest.MonkeyPatch) -> None:
     Curfew(Flask(__name__))
-    monkeypatch.setattr(Cache, "set", lambda cache, *given, **options: cache.cache.add(*given, **options))
+    monkeypatch.setattr(Cache, "set", lambda cache, *args, **options: cache.cache.add(*args, **options))
     with pytest.raises(SettingsError, match=r"version of Flask-Caching.*check_caches=False"):
         Curfew(Flask(__name__))
     Curfew(Flask(__name__), check_caches=False)
 
 
-def test_litestar_with_another_middleware_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert start(asgi.CurfewMiddleware(Litestar()))["type"] == "lifespan.startup.complete"
+def test_startup_fails_if_litestar_bypasses_the_patch(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert run_lifespan(asgi.CurfewMiddleware(Litestar()))["type"] == "lifespan.startup.complete"
 
     # A module that runs again gives a class that the package has not changed, as if the class had moved.
     moved = runpy.run_path(response_cache.__file__, run_name=response_cache.__name__)["ResponseCacheMiddleware"]
     monkeypatch.setattr(response_cache.ResponseCacheMiddleware, "__call__", moved.__call__)
-    failure = start(asgi.CurfewMiddleware(Litestar()))
+    failure = run_lifespan(asgi.CurfewMiddleware(Litestar()))
     assert failure["type"] == "lifespan.startup.failed"
     assert "version of Litestar" in failure["message"]
-    assert start(asgi.CurfewMiddleware(Litestar(), check_caches=False))["type"] == "lifespan.startup.complete"
+    assert run_lifespan(asgi.CurfewMiddleware(Litestar(), check_caches=False))["type"] == "lifespan.startup.complete"
 
 
-def start(app: Any) -> Any:
+def run_lifespan(app: Any) -> Any:
     """Starts and stops an application as a server does. Returns its first message."""
     events, sent = [{"type": "lifespan.shutdown"}, {"type": "lifespan.startup"}], list[Any]()
 

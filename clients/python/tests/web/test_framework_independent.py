@@ -18,39 +18,39 @@ TOKEN = "cft_" + "a" * 43
 
 
 def request(method: str = "GET", scheme: str = "https", host: str = "shop.example", **headers: str) -> WebRequest:
-    found = {name.replace("_", "-"): value for name, value in headers.items()}
-    return WebRequest(method, scheme, host, "/account?tab=1", "203.0.113.9", found.get)
+    normalized = {name.replace("_", "-"): value for name, value in headers.items()}
+    return WebRequest(method, scheme, host, "/account?tab=1", "203.0.113.9", normalized.get)
 
 
-def test_memory_is_bounded() -> None:
-    memory = JwtMemory(sessions_max=100)
+def test_jwt_cache_is_bounded() -> None:
+    cache = JwtMemory(sessions_max=100)
     for number in range(1000):
-        memory.keep(b"%d" % number, "jwt")
-        memory.refuse(b"-%d" % number, Refusal("session_revoked", is_over=True))
-        memory.find(b"0")
-    assert len(memory) == 100
-    assert memory.find(b"0")
-    assert memory.find(b"1") is None
+        cache.keep(b"%d" % number, "jwt")
+        cache.refuse(b"-%d" % number, Refusal("session_revoked", is_over=True))
+        cache.find(b"0")
+    assert len(cache) == 100
+    assert cache.find(b"0")
+    assert cache.find(b"1") is None
 
 
-def test_refusal_is_asked_again_after_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    memory = JwtMemory()
+def test_cached_rejection_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    cache = JwtMemory()
     monkeypatch.setattr("time.monotonic", lambda: 100.0)
-    memory.refuse(b"a", Refusal("session_not_found", is_over=False))
-    assert memory.find(b"a")
+    cache.refuse(b"a", Refusal("session_not_found", is_over=False))
+    assert cache.find(b"a")
     monkeypatch.setattr("time.monotonic", lambda: 100.0 + REFUSAL_SECONDS + 1)
-    assert memory.find(b"a") is None
+    assert cache.find(b"a") is None
 
 
 def test_late_jwt_does_not_undo_a_logout() -> None:
-    memory = JwtMemory()
-    memory.keep(b"a", "old")
-    before = memory.find(b"a")
-    memory.refuse(b"a", Refusal("session_revoked", is_over=True))
-    memory.renew(b"a", before, "late")
-    held = memory.find(b"a")
-    assert held is not None
-    assert held.refusal is not None
+    cache = JwtMemory()
+    cache.keep(b"a", "old")
+    before = cache.find(b"a")
+    cache.refuse(b"a", Refusal("session_revoked", is_over=True))
+    cache.renew(b"a", before, "late")
+    entry = cache.find(b"a")
+    assert entry is not None
+    assert entry.refusal is not None
 
 
 @pytest.mark.parametrize(
@@ -94,12 +94,14 @@ def test_late_jwt_does_not_undo_a_logout() -> None:
         ),
     ],
 )
-def test_cookie_fits_the_address(cookie: SessionCookie, scheme: str, host: str, expected: str) -> None:
+def test_cookie_attributes_depend_on_scheme_and_host(
+    cookie: SessionCookie, scheme: str, host: str, expected: str
+) -> None:
     assert cookie.set(request(scheme=scheme, host=host), "T", 60) == expected
 
 
 @pytest.mark.parametrize(("name", "domain"), [("a b", None), ("", None), (None, "a;b"), ("__Host-a", "shop.example")])
-def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None) -> None:
+def test_invalid_cookie_settings_are_rejected(name: str | None, domain: str | None) -> None:
     with pytest.raises(SettingsError):
         SessionCookie(name, domain)
 
@@ -107,7 +109,10 @@ def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None)
 @pytest.mark.parametrize(
     "options",
     [
-        *({"trusted_origins": it} for it in ("*", "app.example", ["https://*.example"], ["https://a.example/b"], [1])),
+        *(
+            {"trusted_origins": origins}
+            for origins in ("*", "app.example", ["https://*.example"], ["https://a.example/b"], [1])
+        ),
         {"cross_site_paths": ["callback"]},
         {"secure": "false"},
         {"same_site": "strict"},
@@ -119,26 +124,26 @@ def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None)
         {"login_url": 3},
     ],
 )
-def test_wrong_web_settings_are_refused(options: Any) -> None:
+def test_invalid_web_settings_are_rejected(options: Any) -> None:
     with pytest.raises(SettingsError):
         Web(api_key="key", **options)
     with pytest.raises(SettingsError):
         Curfew(**options)
 
 
-def test_origins_are_read_as_browsers_write_them(caplog: pytest.LogCaptureFixture) -> None:
+def test_trusted_origins_are_normalized(caplog: pytest.LogCaptureFixture) -> None:
     assert Web(api_key="key", trusted_origins="https://App.example:443/").trusted_origins == {"https://app.example"}
     assert Web(api_key="key", trusted_origins=["null"]).trusted_origins == {"null"}
     assert "use cross_site_paths" in caplog.text
 
 
 @pytest.mark.parametrize(("version", "is_secure"), [("1", True), ("1.0", True), ("1.1", False)])
-def test_http_1_0_counts_as_a_proxy(version: str, is_secure: bool) -> None:
+def test_http_1_0_request_is_treated_as_proxied(version: str, is_secure: bool) -> None:
     plain = WebRequest("GET", "http", "localhost", "/", None, dict[str, str]().get, version)
     assert SessionCookie().set(plain, "T", 60).endswith("; Secure") == is_secure
 
 
-def test_public_response_deletes_no_cookie() -> None:
+def test_public_response_does_not_delete_cookie() -> None:
     state = LoginState(request(), set_cookie="session=; Max-Age=0", is_tidying=True)
     assert state.cookie_for("private") is not None
     for caching in ("public, max-age=60", "max-age=1, s-maxage=60"):
@@ -148,7 +153,7 @@ def test_public_response_deletes_no_cookie() -> None:
 @pytest.mark.parametrize(
     ("own", "sent"), [("public, max-age=60", "max-age=60, private"), ("public, s-maxage=5", None), ("no-store", None)]
 )
-def test_page_of_a_user_is_not_public(own: str, sent: str | None) -> None:
+def test_personalized_page_is_private_by_default(own: str, sent: str | None) -> None:
     state = LoginState(request(), was_read=True, was_read_for_user=True)
     changes, _ = state.finish({"cache-control": own}.get)
     assert changes.get("Cache-Control") == sent
@@ -156,25 +161,25 @@ def test_page_of_a_user_is_not_public(own: str, sent: str | None) -> None:
 
 def test_browser_is_sent_to_the_login_page() -> None:
     error = LoginRequired("log in first", code="token_missing")
-    answer = answer_to(error, request(accept="text/html"), "/login")
-    assert answer is not None
-    assert (answer.status, answer.headers["Location"]) == (303, "/login?next=%2Faccount%3Ftab%3D1")
+    response = answer_to(error, request(accept="text/html"), "/login")
+    assert response is not None
+    assert (response.status, response.headers["Location"]) == (303, "/login?next=%2Faccount%3Ftab%3D1")
     for script in (request(accept="application/json"), request("POST", accept="text/html")):
-        refused = answer_to(error, script, "/login")
-        assert refused is not None
-        assert refused.status == 401
+        rejection = answer_to(error, script, "/login")
+        assert rejection is not None
+        assert rejection.status == 401
 
 
-def test_unavailable_says_when_to_retry() -> None:
-    answer = answer_to(Unavailable("no node has answered", retry_after=2.1), request())
-    assert answer is not None
-    assert (answer.status, answer.headers["Retry-After"]) == (503, "3")
+def test_unavailable_response_includes_retry_after() -> None:
+    response = answer_to(Unavailable("no node has answered", retry_after=2.1), request())
+    assert response is not None
+    assert (response.status, response.headers["Retry-After"]) == (503, "3")
 
 
 def test_devices_are_escaped() -> None:
-    moment = "2026-01-01T10:00:00.000Z"
+    timestamp = "2026-01-01T10:00:00.000Z"
     evil = "<script>\"'&"
-    device = {"device": evil, "place": evil, "ip_address": None, "started_at": moment, "last_seen_at": moment}
+    device = {"device": evil, "place": evil, "ip_address": None, "started_at": timestamp, "last_seen_at": timestamp}
     html = page([{**device, "session_id": '"><b>', "current": False}, {**device, "session_id": "b", "current": True}])
     assert "<script" not in html
     assert "<b>" not in html

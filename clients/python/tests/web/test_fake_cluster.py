@@ -30,7 +30,7 @@ with warnings.catch_warnings():
 if TYPE_CHECKING:
     from cluster import Cluster
 
-FRIEND = "https://friend.example"
+TRUSTED_ORIGIN = "https://friend.example"
 flask = Flask(__name__)
 Curfew(flask, audience="shop", cookie="own")
 cached: Any = Cache(flask, config={"CACHE_TYPE": "SimpleCache"}).cached
@@ -78,7 +78,7 @@ async def quart_logout() -> str:
 
 
 litestar = asgi.CurfewMiddleware(
-    Litestar([litestar_role, litestar_login, litestar_logout], cors_config=CORSConfig([FRIEND]))
+    Litestar([litestar_role, litestar_login, litestar_logout], cors_config=CORSConfig([TRUSTED_ORIGIN]))
 )
 CLIENTS: dict[str, Any] = {
     "flask": flask.test_client,
@@ -88,7 +88,7 @@ CLIENTS: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("name", CLIENTS)
-def test_client_is_logged_in_by_one_line(curfew: StandIn, name: str) -> None:
+def test_login_authenticates_the_test_client(curfew: StandIn, name: str) -> None:
     client = CLIENTS[name]()
     assert curfew.sessions("ada") == []
     assert client.get("/").status_code == 401
@@ -131,7 +131,7 @@ def test_client_keeps_only_its_last_login(curfew: StandIn, name: str) -> None:
     assert "token_missing" in client.get("/").text
 
 
-def test_litestar_caches_no_page_of_a_user(curfew: StandIn) -> None:
+def test_litestar_does_not_cache_personalized_pages(curfew: StandIn) -> None:
     @get("/page", cache=60)
     async def page(scope: Scope) -> str:
         return str(asgi.session_of(scope).user_id)
@@ -152,16 +152,19 @@ def test_litestar_caches_no_page_of_a_user(curfew: StandIn) -> None:
         assert client.get("/same").text == client.get("/same").text
 
 
-def test_refusals_keep_the_cors_headers_of_litestar(curfew: StandIn) -> None:
+def test_error_responses_keep_litestar_cors_headers(curfew: StandIn) -> None:
     client = CLIENTS["litestar"]()
     curfew.is_available = False
     for headers, status in (({}, 401), (curfew.login("ada").headers, 503)):
-        response = client.get("/", headers={**headers, "Origin": FRIEND})
-        assert (response.status_code, response.headers.get_list("access-control-allow-origin")) == (status, [FRIEND])
+        response = client.get("/", headers={**headers, "Origin": TRUSTED_ORIGIN})
+        assert (response.status_code, response.headers.get_list("access-control-allow-origin")) == (
+            status,
+            [TRUSTED_ORIGIN],
+        )
 
 
 @pytest.mark.parametrize("page", ["/above", "/below"])
-def test_flask_caching_stores_no_page_of_a_user(curfew: StandIn, page: str) -> None:
+def test_flask_caching_does_not_cache_personalized_pages(curfew: StandIn, page: str) -> None:
     client = flask.test_client()
     for user in ("ada", "bob"):
         curfew.login(user, client, claims={"role": "admin"})
@@ -173,19 +176,19 @@ def test_flask_caching_stores_no_page_of_a_user(curfew: StandIn, page: str) -> N
 
 def test_login_replaces_a_session_at_older_nodes(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
     client, start = flask.test_client(), Routes.start_session
-    earlier = curfew.login("ada", client)
+    previous = curfew.login("ada", client)
 
-    def start_at_older_node(routes: Routes, members: dict[str, Any], audience: str | None) -> object:
-        if "replaces_token" in members:
+    def start_at_older_node(routes: Routes, fields: dict[str, Any], audience: str | None) -> object:
+        if "replaces_token" in fields:
             raise RequestRefused("there is no such member", code="unknown_field", status=400)
-        return start(routes, members, audience)
+        return start(routes, fields, audience)
 
     monkeypatch.setattr(Routes, "start_session", start_at_older_node)
     client.post("/login")
-    assert (earlier.is_active, client.get("/").text) == (False, "bob buyer")
+    assert (previous.is_active, client.get("/").text) == (False, "bob buyer")
 
 
-def test_clients_and_verifiers_use_the_stand_in() -> None:
+def test_clients_and_verifiers_use_the_fake_cluster() -> None:
     with StandIn() as curfew:
         client, verifier, ended = Client(), Verifier(), list[str]()
         verifier.ready()
@@ -204,6 +207,8 @@ def test_clients_and_verifiers_use_the_stand_in() -> None:
         client.start("ada")
 
 
-def test_levels_are_those_of_the_default_policy(cluster: Cluster) -> None:
+def test_assurance_levels_match_the_default_policy(cluster: Cluster) -> None:
     levels = cluster.call("GET", "/admin/v1/policy")["policy"]["acr"]
-    assert {name: [it.split() for it in ways] for name, ways in LEVELS.items()} == levels
+    assert {
+        name: [combination.split() for combination in combinations] for name, combinations in LEVELS.items()
+    } == levels

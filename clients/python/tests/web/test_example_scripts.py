@@ -7,7 +7,7 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
-from page import verifier_program, write_programs
+from page import verifier_example, write_examples
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -15,12 +15,12 @@ if TYPE_CHECKING:
     from cluster import Cluster
 
 
-def start(folder: Path, cluster: Cluster, *command: str, **environment: str) -> subprocess.Popen[str]:
-    write_programs(folder)
+def start(directory: Path, cluster: Cluster, *command: str, **environment: str) -> subprocess.Popen[str]:
+    write_examples(directory)
     settings = {"CURFEW_URL": ",".join(cluster.urls), "CURFEW_API_KEY": cluster.key, **environment}
     return subprocess.Popen(
         [sys.executable, *command],
-        cwd=folder,
+        cwd=directory,
         env={**os.environ, **settings},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -28,14 +28,14 @@ def start(folder: Path, cluster: Cluster, *command: str, **environment: str) -> 
     )
 
 
-def run(folder: Path, cluster: Cluster, *command: str, **environment: str) -> str:
-    with start(folder, cluster, *command, **environment) as process:
+def run(directory: Path, cluster: Cluster, *command: str, **environment: str) -> str:
+    with start(directory, cluster, *command, **environment) as process:
         return process.communicate(timeout=60)[0].strip()
 
 
-def test_program_of_the_readme_verifies_a_jwt(cluster: Cluster, tmp_path: Path) -> None:
+def test_documented_example_verifies_a_jwt(cluster: Cluster, tmp_path: Path) -> None:
     jwt = cluster.start_session("eve")["session_jwt"]
-    assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{verifier_program()}") == "hello eve"
+    assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{verifier_example()}") == "hello eve"
 
 
 def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path) -> None:
@@ -44,16 +44,16 @@ def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path)
     assert "Application startup failed" in output
 
 
-def test_tests_of_the_page_need_no_cluster(tmp_path: Path) -> None:
-    write_programs(tmp_path)
+def test_documented_tests_pass_without_a_cluster(tmp_path: Path) -> None:
+    write_examples(tmp_path)
     command = [sys.executable, "-m", "pytest", "test_shop.py"]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert "1 passed" in result.stdout, result.stdout + result.stderr
 
 
-def test_celery_task_knows_whether_the_session_lives(cluster: Cluster, tmp_path: Path) -> None:
-    folders = {"data_in", "results", "processed"}
-    for name in folders:
+def test_celery_task_detects_revoked_session(cluster: Cluster, tmp_path: Path) -> None:
+    directories = {"data_in", "results", "processed"}
+    for name in directories:
         (tmp_path / name).mkdir()
     (tmp_path / "data_out").symlink_to("data_in")
     queue = {"CELERY_BROKER_URL": "filesystem://", "CELERY_RESULT_BACKEND": f"file://{tmp_path}/results"}
