@@ -29,7 +29,8 @@ def serve(verifier: Verifier, jwt_pipe: int, report_pipe: int) -> None:
     """Reads a JWT, says when it is accepted, and then when it is refused."""
     with os.fdopen(jwt_pipe, "r") as lines:
         for line in lines:
-            jwt, codes = line.strip(), Queue[str]()
+            jwt = line.strip()
+            codes = Queue[str]()
             while verdict(verifier, jwt) != "accepted":
                 verifier.ready(60)  # a busy machine
             verifier.watch(verifier.verify(jwt), codes.put)
@@ -68,7 +69,8 @@ def main() -> None:
         with Verifier(**settings) as verifier, Client(**settings) as client:
             pipes = [start(verifier, report_pipe) for _ in range(PROCESSES)]
             read_timestamps()
-            medians, maximums = [], []
+            medians = []
+            maximums = []
             for _ in range(ROUNDS):
                 session = client.start("ada")
                 for pipe in pipes:

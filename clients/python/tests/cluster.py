@@ -66,7 +66,8 @@ class Cluster:
         if not BINARY.exists():
             pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
         self.nodes = start_nodes(size, program=BINARY, settings=settings)
-        self.key, self.issuer = self.nodes[0].api_key, self.nodes[0].url
+        self.key = self.nodes[0].api_key
+        self.issuer = self.nodes[0].url
 
     @property
     def urls(self) -> list[str]:

@@ -37,7 +37,8 @@ def client(cluster: Cluster) -> Iterator[Client]:
 
 def test_client_creates_changes_and_revokes_a_session(client: Client) -> None:
     started = client.start("ada/1", claims={"role": "user"}, factors=[{"method": "pwd"}])
-    session_id, token = started["session"]["session_id"], started["session_token"]
+    session_id = started["session"]["session_id"]
+    token = started["session_token"]
 
     assert client.authenticate(session_token=token)["session"]["user_id"] == "ada/1"
     assert client.get(session_id)["session"]["claims"] == {"role": "user"}

@@ -7,7 +7,8 @@ from cluster import Cluster, wait_until
 
 from curfew import Refused, Settings, SettingsError, Verifier
 
-OLD, NEW = "https://old.example", "https://new.example"
+OLD = "https://old.example"
+NEW = "https://new.example"
 
 
 @pytest.mark.parametrize("text", [f"{OLD},{NEW}", f'\ufeff"{OLD} , {NEW},"\r\n', f'"{OLD}","{NEW}"'])

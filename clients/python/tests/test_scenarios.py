@@ -64,7 +64,8 @@ def check_revocation_bound(cluster: Cluster, verifier: Verifier, session: dict[s
     acknowledged = time.monotonic()
 
     def is_rejected() -> bool:
-        started_at, result = time.monotonic(), verdict(verifier, jwt)
+        started_at = time.monotonic()
+        result = verdict(verifier, jwt)
         assert result != "accepted" or started_at < acknowledged + MAX_STALENESS_SECONDS
         return result == "session_revoked"
 
@@ -72,7 +73,8 @@ def check_revocation_bound(cluster: Cluster, verifier: Verifier, session: dict[s
 
 
 def test_revoked_session_is_rejected(cluster: Cluster, verifier: Verifier) -> None:
-    revoked, other = cluster.start_session("ada"), cluster.start_session("ada")
+    revoked = cluster.start_session("ada")
+    other = cluster.start_session("ada")
     session = verifier.verify(revoked["session_jwt"])
     assert (session.user_id, session.session_id) == ("ada", revoked["session"]["session_id"])
     check_revocation_bound(cluster, verifier, revoked)
@@ -147,7 +149,8 @@ def test_revocation_arrives_despite_broken_connection(cluster: Cluster) -> None:
 def test_revocation_arrives_despite_killed_node() -> None:
     with Cluster(3) as cluster, Verifier(nodes=cluster.urls, api_key=cluster.key) as verifier:
         verifier.ready()
-        session, other = cluster.start_session("ada"), cluster.start_session("eve")
+        session = cluster.start_session("ada")
+        other = cluster.start_session("eve")
         wait_for_verdict(verifier, session["session_jwt"], "accepted")
         followed = cluster.nodes[cluster.urls.index(followed_url(verifier))]
         followed.kill()
@@ -175,7 +178,8 @@ def test_stream_survives_a_node_pause(cluster: Cluster, verifier: Verifier) -> N
 def test_wall_clock_jump_makes_verifier_stale(cluster: Cluster, verifier: Verifier) -> None:
     jwt = cluster.start_session("ada")["session_jwt"]
     wait_for_verdict(verifier, jwt, "accepted")  # the test before has paused a node
-    clocks, ahead_ns = verifier._feed.clocks, 2_000_000_000
+    clocks = verifier._feed.clocks
+    ahead_ns = 2_000_000_000
     try:
         with verifier._feed.lock:  # keeps the threads of the verifier from renewing the lease
             clocks.wall_ns = lambda: time.time_ns() + ahead_ns

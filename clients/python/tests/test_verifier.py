@@ -52,7 +52,8 @@ def test_failed_vector_is_reported_by_name(tmp_path: Path, capsys: pytest.Captur
 
 
 def test_cached_jwt_is_rechecked_on_every_use() -> None:
-    core, jwt = fresh_core(until_us=NOW.boot_us + 400_000_000), sign()
+    core = fresh_core(until_us=NOW.boot_us + 400_000_000)
+    jwt = sign()
     assert code(core, jwt) == "accepted"
     assert code(core, jwt, 304_999_999) == "accepted"
     assert code(core, jwt, 305_000_000) == "token_expired"
@@ -98,7 +99,8 @@ def test_jwt_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_modifying_claims_does_not_affect_the_cache() -> None:
-    core, jwt = fresh_core(), sign(roles=["admin"], nested={"a": [1]})
+    core = fresh_core()
+    jwt = sign(roles=["admin"], nested={"a": [1]})
     one = core.verify(jwt, NOW)
     one.claims["roles"].append("root")
     one.claims["sub"] = "eve"
@@ -110,7 +112,8 @@ def test_modifying_claims_does_not_affect_the_cache() -> None:
 
 def test_sweep_during_lookup_reports_stale() -> None:
     """A thread was suspended after it had read the clocks, and revocations were deleted meanwhile."""
-    core, jwt = fresh_core(), sign()
+    core = fresh_core()
+    jwt = sign()
     core.revocations.add(Revocation("session", SESSION, 0, None, 1000), NOW.boot_us)
     assert core.sweep(NOW._replace(boot_us=NOW.boot_us + 200_000_000))
     assert code(core, jwt) == "verifier_stale"
@@ -153,7 +156,8 @@ def test_list_stays_incomplete_while_revocation_store_is_full() -> None:
 
 def test_discovered_issuer_changes_with_the_cluster() -> None:
     core = fresh_core()
-    core.issuers, core.discovers_issuer = ("https://old.example.com",), True
+    core.issuers = ("https://old.example.com",)
+    core.discovers_issuer = True
     assert code(core, sign()) == "verifier_stale"
     assert core.keys_due
     core.set_issuer(ISSUER)
@@ -174,7 +178,8 @@ def test_malformed_jwt_is_rejected_as_invalid(jwt: str) -> None:
 def test_list_after_a_gap_comes_from_the_same_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a recovery, another node may still run in the old cluster."""
     settings = Settings.load(nodes=["http://a.test", "http://b.test"], api_key="cfk_1")
-    feed, followed = Feed(settings, Clocks()), []
+    feed = Feed(settings, Clocks())
+    followed = []
 
     def follow(_: Follower, node: str) -> None:
         followed.append(node)

@@ -152,12 +152,14 @@ def attempts(
     call: Call, settings: Settings, nodes: Nodes
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call on each node in turn until the timeout expires, and returns the response body."""
-    headers, body = _headers(call, settings), None if call.body is None else _json(call.body)
+    headers = _headers(call, settings)
+    body = None if call.body is None else _json(call.body)
     if _process.fake_cluster is not None:
         return _process.fake_cluster.answer(call, body, settings.audience)
     if settings.api_key == STAND_IN_KEY:
         raise key_is_missing()
-    deadline, rounds = time.monotonic() + settings.timeout, 0
+    deadline = time.monotonic() + settings.timeout
+    rounds = 0
     first_reason = ""
     while True:
         errors: list[CurfewError] = []
@@ -231,7 +233,8 @@ def _no_response_error(reason: str) -> Unavailable:
 
 def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewError:
     """The error that a response stands for."""
-    status, code = response.status, str(problem.get("code", "unexpected_response"))
+    status = response.status
+    code = str(problem.get("code", "unexpected_response"))
     error_class: type[CurfewError]
     if status in RETRYABLE_STATUSES or status == 429 or status < 300:
         error_class = Unavailable

@@ -185,7 +185,8 @@ class AsyncSender:
             await connections.closer.aclose()
 
     async def _transport(self) -> httpx.AsyncHTTPTransport:
-        loop, loops = asyncio.get_running_loop(), self._loops.get()
+        loop = asyncio.get_running_loop()
+        loops = self._loops.get()
         if loop not in loops:
             for closed_loop in [other_loop for other_loop in list(loops) if other_loop.is_closed()]:
                 loops.pop(closed_loop, None)

@@ -150,7 +150,8 @@ class CurfewMiddleware:
         return None if response is None else _response(response)
 
     def _finish_response(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
-        session, state = request.curfew, request.curfew.state
+        session = request.curfew
+        state = request.curfew.state
         error = session.refusal or (state.error if response.status_code == 500 else None)
         if (
             rejection := error and self.process_exception(request, error)

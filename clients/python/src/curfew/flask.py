@@ -112,7 +112,8 @@ class Curfew:
         event = cast("Any", request)
         if not hasattr(event, "curfew"):
             self._check_app()
-            web, handshake = self._web(), dataclasses.replace(_request(), method=WEBSOCKET)
+            web = self._web()
+            handshake = dataclasses.replace(_request(), method=WEBSOCKET)
             try:
                 state = run(web.enter(handshake, web.nodes))
             except CurfewError as error:
@@ -130,7 +131,8 @@ class Curfew:
         # Some extensions, such as Flask-RESTful, answer errors by themselves.
         error_response = state.error and response.status_code == 500 and answer_to(state.error, state.request)
         if error_response:
-            response.status_code, response.data = error_response.status, error_response.body
+            response.status_code = error_response.status
+            response.data = error_response.body
             response.headers.update(error_response.headers)
         changes, cookies = state.finish(lambda name: ", ".join(response.headers.getlist(name)))
         for name, value in changes.items():
@@ -143,7 +145,8 @@ class Curfew:
         if response.is_streamed and state.identity is not None and (state.was_read or response.content_length is None):
             chunks = cast("Any", response.response)
             response.call_on_close(getattr(chunks, "close", bool))  # A response to HEAD never begins to read the parts.
-            response.response, response.direct_passthrough = session.until_ended(chunks), False
+            response.response = session.until_ended(chunks)
+            response.direct_passthrough = False
         return response
 
     def _handle_error(self, error: CurfewError) -> Response:

@@ -108,7 +108,8 @@ def check_options(options: Mapping[str, Any]) -> None:
     """Checks the settings that are given, without a look at the environment."""
     if unknown := set(options) - SettingsOptions.__annotations__.keys():
         raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
-    leeway_seconds, timeout = options.get("leeway_seconds", 0), options.get("timeout", 1)
+    leeway_seconds = options.get("leeway_seconds", 0)
+    timeout = options.get("timeout", 1)
     if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
         raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
     if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
@@ -196,7 +197,9 @@ def _parse_node_url(url: str) -> str:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port
     except ValueError:
-        host, port, parts = None, None, urlsplit("")
+        host = None
+        port = None
+        parts = urlsplit("")
     if parts.scheme not in ("http", "https") or not host:
         raise wrong_setting(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
     origin = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"

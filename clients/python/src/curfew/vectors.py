@@ -42,7 +42,8 @@ class Scenario:
     def wrong_steps(self) -> Iterator[int]:
         """The numbers of the steps that went wrong."""
         for number, step in enumerate(self.scenario["steps"]):
-            self.boot_us, self.wall_ms = step["boot_us"], step["wall_ms"]
+            self.boot_us = step["boot_us"]
+            self.wall_ms = step["wall_ms"]
             self.clocks.read()
             ((action, value),) = (
                 (name, argument) for name, argument in step.items() if name not in ("boot_us", "wall_ms")

@@ -34,7 +34,8 @@ django.setup()
 
 
 def handle(request: Any, name: str) -> Any:
-    session, query = request.curfew, request.GET
+    session = request.curfew
+    query = request.GET
     throttle: Any = common.athrottle if isinstance(request, ASGIRequest) else common.throttle
     time.sleep(common.seconds(query))
     match name:
@@ -101,4 +102,5 @@ urlpatterns = [
     path("logout", logout),
     *map(re_path, ("^(me|download|events)$", "^(strong)$", "^(.*)$"), views),
 ]
-wsgi, asgi = WSGIHandler, ASGIHandler
+wsgi = WSGIHandler
+asgi = ASGIHandler

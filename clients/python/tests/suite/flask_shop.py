@@ -18,7 +18,8 @@ Curfew(app, **common.OPTIONS)
 
 
 def handle(name: str) -> Any:
-    session, query = g.curfew, request.args
+    session = g.curfew
+    query = request.args
     time.sleep(common.seconds(query))
     match name:
         case "public":

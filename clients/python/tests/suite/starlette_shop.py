@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 
 async def handle(request: Request) -> Response:
-    session, query = session_of(request.scope), request.query_params
+    session = session_of(request.scope)
+    query = request.query_params
     await asyncio.sleep(common.seconds(query))
     match request.url.path:
         case "/public":

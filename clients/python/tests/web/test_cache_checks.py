@@ -41,7 +41,8 @@ def test_startup_fails_if_litestar_bypasses_the_patch(monkeypatch: pytest.Monkey
 
 def run_lifespan(app: Any) -> Any:
     """Starts and stops an application as a server does. Returns its first message."""
-    events, sent = [{"type": "lifespan.shutdown"}, {"type": "lifespan.startup"}], list[Any]()
+    events = [{"type": "lifespan.shutdown"}, {"type": "lifespan.startup"}]
+    sent = list[Any]()
 
     async def receive() -> Any:
         return events.pop()

@@ -53,7 +53,8 @@ def start_shop(cluster: Cluster) -> Iterator[Callable[..., Post]]:
 def test_session_in_previous_cookie_name_is_revoked(
     cluster: Cluster, start_shop: Callable[..., Post], domain: str | None, old_name: str, path: str
 ) -> None:
-    post, old = start_shop(domain), cluster.start_session("ada")
+    post = start_shop(domain)
+    old = cluster.start_session("ada")
     cookie = f"{old_name}={old['session_token']}; {old_name}=cft_{'x' * 43}"
 
     def status() -> Any:

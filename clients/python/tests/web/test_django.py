@@ -180,7 +180,9 @@ def _project() -> Iterator[None]:
 @pytest.mark.parametrize("page", ["/open", "/guarded", "/cache-above", "/cache-below", "/cache-alone", "/api"])
 def test_cache_never_serves_another_users_page(curfew: StandIn, middleware: list[str], page: str) -> None:
     with override_settings(MIDDLEWARE=middleware):
-        ada, bob, nobody = Client(), Client(), Client()
+        ada = Client()
+        bob = Client()
+        nobody = Client()
         curfew.login("ada", ada)
         curfew.login("bob", bob)
         nobody.get(page)
@@ -214,7 +216,8 @@ def test_rest_framework_distinguishes_401_from_503(curfew: StandIn) -> None:
 
 def test_rest_framework_loads_the_django_user(curfew: StandIn) -> None:
     call_command("migrate", verbosity=0)
-    ada, inactive = User.objects.create(username="ada"), User.objects.create(username="gone", is_active=False)
+    ada = User.objects.create(username="ada")
+    inactive = User.objects.create(username="gone", is_active=False)
     assert APIClient().get("/api/row", headers=curfew.login(str(ada.pk)).headers).json() == "Hello ada"
     for user_id in (str(inactive.pk), "999", "no number"):
         assert APIClient().get("/api/row", headers=curfew.login(user_id).headers).status_code == 401

@@ -175,7 +175,8 @@ def test_flask_caching_does_not_cache_personalized_pages(curfew: StandIn, page: 
 
 
 def test_login_replaces_a_session_at_older_nodes(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    client, start = flask.test_client(), Routes.start_session
+    client = flask.test_client()
+    start = Routes.start_session
     previous = curfew.login("ada", client)
 
     def start_at_older_node(routes: Routes, fields: dict[str, Any], audience: str | None) -> object:
@@ -190,7 +191,9 @@ def test_login_replaces_a_session_at_older_nodes(curfew: StandIn, monkeypatch: p
 
 def test_clients_and_verifiers_use_the_fake_cluster() -> None:
     with StandIn() as curfew:
-        client, verifier, ended = Client(), Verifier(), list[str]()
+        client = Client()
+        verifier = Verifier()
+        ended = list[str]()
         verifier.ready()
         jwt = asyncio.run(AsyncClient().start("ada"))["session_jwt"]
         verifier.watch(verifier.verify(jwt), ended.append)

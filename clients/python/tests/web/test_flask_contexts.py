@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
 
 def test_hook_does_not_see_previous_requests_session(curfew: StandIn) -> None:
-    app, seen = Flask(__name__), list[Any]()
+    app = Flask(__name__)
+    seen = list[Any]()
     app.before_request(lambda: seen.append(g.get("curfew")))
     Curfew(app)
     app.add_url_rule("/", "stream", lambda: Response(stream_with_context(g.curfew.user_id for _ in range(1))))
@@ -28,13 +29,15 @@ def test_hook_does_not_see_previous_requests_session(curfew: StandIn) -> None:
 def test_session_is_validated_for_every_socket_event(curfew: StandIn) -> None:
     app = Flask(__name__)
     Curfew(app)
-    ada, handler = curfew.login("ada"), login_required(lambda: g.curfew.user_id)
+    ada = curfew.login("ada")
+    handler = login_required(lambda: g.curfew.user_id)
 
     def emit(**headers: str) -> Any:
         """Calls the handler as Flask-SocketIO does."""
         with app.test_request_context(headers={"Cookie": f"curfew_session={ada.session_token}", **headers}):
             event = cast("Any", request)
-            event.sid, event.event = "a", {"message": "who"}
+            event.sid = "a"
+            event.event = {"message": "who"}
             return handler()
 
     with app.app_context():

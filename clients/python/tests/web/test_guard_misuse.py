@@ -78,7 +78,8 @@ def wrap(view: Any) -> Any:
 @pytest.mark.parametrize("between", [lambda view: view, wrap, login_required])
 @pytest.mark.parametrize("kind", ["route", "hook", "event"])
 def test_guard_above_a_flask_route_fails(kind: str, between: Any) -> None:
-    app, blueprint = Flask(__name__), Blueprint("part", __name__)
+    app = Flask(__name__)
+    blueprint = Blueprint("part", __name__)
     app.testing = True
     Curfew(app)
 
@@ -138,7 +139,9 @@ def test_guard_between_two_flask_routes_fails(guard: Any, between: Any) -> None:
 
 @pytest.mark.usefixtures("curfew")
 def test_one_flask_application_may_guard_shared_views() -> None:
-    blueprint, guarded, public = Blueprint("part", __name__), Flask(__name__), Flask(__name__)
+    blueprint = Blueprint("part", __name__)
+    guarded = Flask(__name__)
+    public = Flask(__name__)
 
     @blueprint.get("/")
     def page() -> str:
@@ -187,7 +190,9 @@ def indirect(user: Any = Depends(optional)) -> None: ...  # noqa: B008
 @pytest.mark.parametrize("view", [optional, typed, untyped, listed, indirect])
 @pytest.mark.parametrize("place", ["route", "router", "mount", "socket"])
 def test_user_parameter_that_client_could_supply_is_rejected(view: Any, place: str) -> None:
-    app, router, inner = FastAPI(), APIRouter(), FastAPI()
+    app = FastAPI()
+    router = APIRouter()
+    inner = FastAPI()
     app.add_middleware(fastapi.CurfewMiddleware)
     register: Any = {"route": app.get, "router": router.get, "mount": inner.get, "socket": router.websocket}[place]
     register("/")(view)

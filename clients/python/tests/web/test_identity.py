@@ -25,9 +25,11 @@ def test_stale_verifier_falls_back_to_a_node(
 ) -> None:
     monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(worker_id=lambda: 1, has_threads=0))
     web = Web(nodes=cluster.urls, api_key=cluster.key)
-    nodes, identifier = web.nodes, web.identifier
+    nodes = web.nodes
+    identifier = web.identifier
     started = cluster.start_session("grace")
-    jwt, token = started["session_jwt"], started["session_token"]
+    jwt = started["session_jwt"]
+    token = started["session_token"]
     assert run(identifier.by_jwt(nodes, jwt)).session.user_id == "grace"
     assert run(identifier.by_token(nodes, token)).session.user_id == "grace"
 

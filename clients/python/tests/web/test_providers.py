@@ -39,7 +39,8 @@ class DiscoveryHandler(BaseHTTPRequestHandler):
 
 class Provider:
     def __init__(self, issuer: str, cluster: Cluster) -> None:
-        self.issuer, self.cluster = issuer, cluster
+        self.issuer = issuer
+        self.cluster = cluster
         registration = {"name": "mock", "issuer": issuer, "client_id": "shop", "application": "root"}
         cluster.call("POST", "/admin/v1/providers", registration)
 
@@ -102,7 +103,8 @@ def test_provider_logout_revokes_the_session(provider: Provider, app: Flask) -> 
 
 
 def test_rejected_login_keeps_the_previous_session(provider: Provider, app: Flask) -> None:
-    browser, late = app.test_client(), provider.sign(sid="late")
+    browser = app.test_client()
+    late = provider.sign(sid="late")
     browser.post("/login", json={})
     previous = browser.get_cookie(LOCAL_COOKIE)
     assert previous is not None

@@ -111,7 +111,8 @@ def test_invalid_mode_creates_no_session(curfew: StandIn) -> None:
 def test_documented_example_logs_in_refreshes_and_logs_out(login: str, curfew: StandIn, tmp_path: Path) -> None:
     (tmp_path / "backend.py").write_text(examples()["spa_backend.py"])
     client = TestClient(runpy.run_path(str(tmp_path / "backend.py"))["app"])
-    body, headers = None, dict[str, str]()
+    body = None
+    headers = dict[str, str]()
     for route in (login, "otp", "refresh"):
         tokens = client.post(f"/auth/{route}", json=body, headers=headers).json()
         headers = {"Authorization": f"Bearer {tokens['jwt']}"}

@@ -20,7 +20,8 @@ _forking: list[int] = []
 
 def enter_openssl() -> None:
     """Waits while another thread forks. Then forks wait for :func:`leave_openssl`."""
-    thread_id, deadline = threading.get_native_id(), time.monotonic() + WAIT_SECONDS_MAX
+    thread_id = threading.get_native_id()
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
     _in_openssl.append(thread_id)
     while _has_other_thread(_forking) and time.monotonic() < deadline:
         _in_openssl.remove(thread_id)

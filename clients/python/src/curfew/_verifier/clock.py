@@ -57,7 +57,8 @@ class Clocks:
 
     def read(self) -> Reading:
         """What the clocks show now."""
-        boot_us, wall_ms = self.boot_ns() // 1000, self.wall_ns() // 1_000_000
+        boot_us = self.boot_ns() // 1000
+        wall_ms = self.wall_ns() // 1_000_000
         # Before the first reading, the difference is not a number, and no comparison with it is true.
         if -OFFSET_TOLERANCE_US <= wall_ms * 1000 - boot_us - self._wall_offset_us <= OFFSET_TOLERANCE_US:
             return Reading(boot_us, wall_ms, self._jumps)

@@ -98,7 +98,8 @@ class Core:
     def verify(self, jwt: str, now: Reading) -> VerifiedSession:
         """Returns the session that a JWT names, or raises :class:`~curfew.Refused`."""
         boot_us, wall_ms, jumps = now
-        revocations, time = self.revocations, self._time
+        revocations = self.revocations
+        time = self._time
         clear_count = revocations.clear_count
         lease = self.lease
         if boot_us >= lease.until_us or jumps != lease.jumps:
@@ -243,7 +244,9 @@ class Core:
 
     def clear(self) -> None:
         """Deletes everything, because it belongs to another cluster."""
-        self.lease, self._time, self._time_reset_allowed = NO_LEASE, ClusterTime(0, 0), False
+        self.lease = NO_LEASE
+        self._time = ClusterTime(0, 0)
+        self._time_reset_allowed = False
         self.revocations.clear()
         self.keys = Keys({})
         self.keys_changed()

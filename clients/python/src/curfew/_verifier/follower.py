@@ -51,20 +51,28 @@ class Follower:
 
     def run(self) -> None:
         """Never returns before the verifier is closed."""
-        feed, nodes = self._feed, self._nodes
+        feed = self._feed
+        nodes = self._nodes
         while not feed.is_closed:
-            node, rejection_status, better_node, is_behind = nodes.current, None, None, False
+            node = nodes.current
+            rejection_status = None
+            better_node = None
+            is_behind = False
             try:
                 self._follow(node)
                 reason = "the stream has ended"
             except BetterNodeError as error:
-                better_node, is_behind, reason = error.node, error.is_behind, str(error)
+                better_node = error.node
+                is_behind = error.is_behind
+                reason = str(error)
                 self._stale_node_count += is_behind
             except ResyncError:
                 # The next node may still be of the old cluster, and would lead the verifier back there.
-                better_node, reason = node, "the stream has a gap"
+                better_node = node
+                reason = "the stream has a gap"
             except StatusError as error:
-                rejection_status, reason = error.status if error.status in (401, 403) else None, str(error)
+                rejection_status = error.status if error.status in (401, 403) else None
+                reason = str(error)
                 if error.status == 400:
                     with feed.lock:
                         feed.tracker.forget_position()
@@ -95,7 +103,8 @@ class Follower:
             feed.tracker.open()
         if feed.is_closed:
             return
-        feed.node, feed.last_error = None, f"{node}: {reason}"
+        feed.node = None
+        feed.last_error = f"{node}: {reason}"
         node_count = len(self._nodes.urls)
         unanimous_status = rejection_status if self._nodes.rejected + 1 >= node_count else None
         if unanimous_status:
@@ -113,7 +122,8 @@ class Follower:
 
     def _follow(self, node: str) -> None:
         """Reads the list if necessary, then the stream to its end."""
-        feed, tracker = self._feed, self._feed.tracker
+        feed = self._feed
+        tracker = self._feed.tracker
         idle_timeout = idle_timeout_seconds(self._heartbeat_ms) * 2 ** min(
             self._nodes.failed // len(self._nodes.urls), 3
         )
@@ -155,7 +165,8 @@ class Follower:
             raise BetterNodeError(health.better_node, is_behind=health.is_behind)
 
     def _receive(self, node: str, data: bytes, opened_us: int, health: StreamHealth) -> None:
-        feed, tracker = self._feed, self._feed.tracker
+        feed = self._feed
+        tracker = self._feed.tracker
         with feed.lock:
             update = tracker.receive(data, feed.clocks.read())
         feed.run_watch_callbacks()
@@ -164,12 +175,11 @@ class Follower:
             raise ResyncError
         if stream is None:
             return
-        health.last_received_us, health.idle_timeout = (
-            feed.clocks.read().boot_us,
-            idle_timeout_seconds(stream.heartbeat_ms),
-        )
+        health.last_received_us = feed.clocks.read().boot_us
+        health.idle_timeout = idle_timeout_seconds(stream.heartbeat_ms)
         if feed.node is None:
-            self._heartbeat_ms, feed.node = stream.heartbeat_ms, node
+            self._heartbeat_ms = stream.heartbeat_ms
+            feed.node = node
             feed.key_rejection_status = None
             feed.requests_due.set()
             log.info("following %s", node)
@@ -186,7 +196,8 @@ class Follower:
 
     def _is_behind(self, renewed_us: int, idle_timeout: float) -> bool:
         """Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid."""
-        now_us, lease = self._feed.clocks.read().boot_us, self._feed.core.lease
+        now_us = self._feed.clocks.read().boot_us
+        lease = self._feed.core.lease
         renewal_timeout = max(
             idle_timeout, min(idle_timeout * 2 ** min(self._stale_node_count, 8), RENEWAL_TIMEOUT_MAX_SECONDS)
         )

@@ -84,7 +84,9 @@ def read_header(text: str) -> tuple[str, str]:
         header = read_object(decode(text), HEADER_DEPTH_MAX)
     except NotStrictError:
         raise InvalidJwtError("its header is not strict JSON") from None
-    kid, alg, typ = header.get("kid"), header.get("alg"), header.get("typ")
+    kid = header.get("kid")
+    alg = header.get("alg")
+    typ = header.get("typ")
     if not isinstance(kid, str) or not KID.fullmatch(kid):
         raise InvalidJwtError("its `kid` is missing or malformed")
     if not isinstance(typ, str) or not typ.isascii() or typ.lower() not in _TYPES:
@@ -112,7 +114,8 @@ def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, le
     session_id = claims.get("sid")
     if not isinstance(session_id, str) or not SESSION_ID.fullmatch(session_id):
         raise InvalidJwtError("`sid` must be a session id")
-    issued, expires = _integer(claims, "iat"), _integer(claims, "exp")
+    issued = _integer(claims, "iat")
+    expires = _integer(claims, "exp")
     if not issued < expires <= issued + LIFETIME_MAX_SECONDS:
         raise InvalidJwtError(f"`exp` must be after `iat`, by at most {LIFETIME_MAX_SECONDS} seconds")
     not_before = max(issued, _integer(claims, "nbf")) if "nbf" in claims else issued

@@ -95,7 +95,8 @@ class Keys:
 
 
 def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
-    kty, alg = jwk.get("kty"), jwk.get("alg")
+    kty = jwk.get("kty")
+    alg = jwk.get("alg")
     if kty == "oct":
         raise KeysError("it has a shared secret")
     if (isinstance(kty, str) and kty not in _TYPES) or (isinstance(alg, str) and alg not in _ALGORITHMS):
@@ -149,7 +150,9 @@ def _rs256(jwk: dict[str, Any]) -> VerifySignature:
     n, e = _odd_number(jwk, "n"), _odd_number(jwk, "e")
     if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX or not 1 < e <= RSA_EXPONENT_MAX:
         raise ValueError
-    key, scheme, digest = rsa.RSAPublicNumbers(e, n).public_key(), padding.PKCS1v15(), SHA256()
+    key = rsa.RSAPublicNumbers(e, n).public_key()
+    scheme = padding.PKCS1v15()
+    digest = SHA256()
     return lambda signature, message: key.verify(signature, message, scheme, digest)
 
 

@@ -92,7 +92,8 @@ class NodeProbe:
         If the wait ends late, this process is the slow one, and more requests or a new stream would only make it
         slower. It must still leave a dead node in the end.
         """
-        health, clocks = self._health, self._feed.clocks
+        health = self._health
+        clocks = self._feed.clocks
         due_us = clocks.read().boot_us + (seconds + WAKEUP_DELAY_MAX_SECONDS) * 1_000_000
         health.changed.clear()
         if health.is_closed or health.changed.wait(seconds):
@@ -101,7 +102,9 @@ class NodeProbe:
 
     def _search(self) -> str | None:
         """A better node, or ``None`` if the stream has recovered or was closed."""
-        nodes, pause, timeout = self._health.nodes, PAUSE_MIN_SECONDS, TIMEOUT_MIN_SECONDS
+        nodes = self._health.nodes
+        pause = PAUSE_MIN_SECONDS
+        timeout = TIMEOUT_MIN_SECONDS
         while self._is_unhealthy():
             is_overdue = pause == PAUSE_MAX_SECONDS
             if self._wait_and_recheck(with_jitter(pause), is_overdue=is_overdue):
@@ -127,16 +130,19 @@ class NodeProbe:
         heartbeats are.
         """
         feed = self._feed
-        sent_us, position = feed.clocks.read().boot_us, feed.tracker.position
+        sent_us = feed.clocks.read().boot_us
+        position = feed.tracker.position
         request = feed.get(node, "/v1/revocations", timeout, limit="1", after=str(position) if position else None)
         try:
             freshness = json.loads(require_ok(self._sender.send(request)).body)
-            is_fresh, age_us = freshness["fresh"] is True, int(freshness["staleness_ms"]) * 1000
+            is_fresh = freshness["fresh"] is True
+            age_us = int(freshness["staleness_ms"]) * 1000
         except (NodeError, StatusError, ValueError, KeyError, TypeError):
             return False
         lease = feed.core.lease
         return is_fresh and (lease.until_us == 0 or sent_us - lease.as_of_us > age_us + MARGIN_SECONDS * 1_000_000)
 
     def _lease_seconds_left(self) -> float | None:
-        core, now = self._feed.core, self._feed.clocks.read()
+        core = self._feed.core
+        now = self._feed.clocks.read()
         return (core.lease.until_us - now.boot_us) / 1_000_000 if core.is_fresh(now) else None

@@ -59,28 +59,30 @@ class Requester:
 
     def _refresh_keys_if_due(self) -> int:
         """Fetches the keys if they are due; returns the microseconds until they are."""
-        core, now_us = self._feed.core, self._now_us()
+        core = self._feed.core
+        now_us = self._now_us()
         has_new_request = core.key_fetches_requested > self._key_fetches_handled
         if now_us < self._next_key_fetch_us and not has_new_request:
             return self._next_key_fetch_us - now_us
         self._key_fetches_handled = core.key_fetches_requested
         has_issuer = self._fetch_issuer()  # first, because an unknown issuer is a reason to fetch the keys
         if self._fetch_keys() and has_issuer:
-            pause, self._keys_retry_seconds = with_jitter(KEYS_REFRESH_SECONDS), KEYS_RETRY_MIN_SECONDS
+            pause = with_jitter(KEYS_REFRESH_SECONDS)
+            self._keys_retry_seconds = KEYS_RETRY_MIN_SECONDS
             self._feed.notify()
         else:
             max_pause = KEYS_RETRY_MAX_SECONDS if self._feed.is_ready() else NO_KEYS_RETRY_MAX_SECONDS
-            pause, self._keys_retry_seconds = (
-                with_jitter(self._keys_retry_seconds),
-                min(self._keys_retry_seconds * 2, max_pause),
-            )
+            pause = with_jitter(self._keys_retry_seconds)
+            self._keys_retry_seconds = min(self._keys_retry_seconds * 2, max_pause)
         self._next_key_fetch_us = self._now_us() + _to_micros(pause)
         return _to_micros(pause)
 
     def _fetch_keys(self) -> bool:
         """Asks the nodes for the keys until one has them. Returns whether they are up to date."""
-        feed, core = self._feed, self._feed.core
-        requested, changes = core.key_fetches_requested, core.key_changes
+        feed = self._feed
+        core = self._feed.core
+        requested = core.key_fetches_requested
+        changes = core.key_changes
         stale_jwks: bytes | None = None
         for node in self._nodes_by_preference():
             try:
@@ -127,11 +129,13 @@ class Requester:
 
     def _send_ack_if_due(self) -> int:
         """Acknowledges if that is due; returns the microseconds until it is."""
-        feed, now = self._feed, self._feed.clocks.read()
+        feed = self._feed
+        now = self._feed.clocks.read()
         due_us = max(self._ack_due_us(now), self._ack_retry_us)
         if due_us > now.boot_us:
             return due_us - now.boot_us
-        node, stream = feed.node, feed.tracker.stream
+        node = feed.node
+        stream = feed.tracker.stream
         with feed.lock:
             ack = feed.tracker.ack(now)
         if node is None or stream is None or ack is None:
@@ -145,7 +149,8 @@ class Requester:
         except (NodeError, StatusError, FeedError) as error:
             log.debug("an acknowledgement failed: %s", error)
             self._ack_retry_us = self._now_us() + _to_micros(with_jitter(ACK_RETRY_SECONDS))
-        self._ack_planned_us, self._anchor_interval_us = 0, _to_micros(with_jitter(ANCHOR_SECONDS))
+        self._ack_planned_us = 0
+        self._anchor_interval_us = _to_micros(with_jitter(ANCHOR_SECONDS))
         return 0
 
     def _ack_due_us(self, now: Reading) -> int:

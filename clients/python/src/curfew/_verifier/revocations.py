@@ -97,10 +97,13 @@ class Revocations:
         self._reset()
 
     def _reset(self) -> None:
-        self._sessions, self._changed, self._users = ExpiringSet(), ExpiringSet(), ExpiringSet()
+        self._sessions = ExpiringSet()
+        self._changed = ExpiringSet()
+        self._users = ExpiringSet()
         self._changes: dict[str, int] = {}
         self._cutoffs: dict[str, Cutoff] = {}
-        self._global_cutoff, self._global_cutoff_until_us = 0, 0
+        self._global_cutoff = 0
+        self._global_cutoff_until_us = 0
         self._withdrawn_kids: dict[str, int] = {}
 
     def __len__(self) -> int:
@@ -131,10 +134,8 @@ class Revocations:
         elif scope == "key":
             self._withdrawn_kids[name] = max(until_us, self._withdrawn_kids.get(name, 0))
         else:
-            self._global_cutoff, self._global_cutoff_until_us = (
-                max(below, self._global_cutoff),
-                max(until_us, self._global_cutoff_until_us),
-            )
+            self._global_cutoff = max(below, self._global_cutoff)
+            self._global_cutoff_until_us = max(until_us, self._global_cutoff_until_us)
         self.version += 1
 
     def is_withdrawn(self, kid: str) -> bool:

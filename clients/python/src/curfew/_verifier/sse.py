@@ -36,7 +36,8 @@ class EventParser:
         """The events that these bytes complete, one by one: those before a fault still count."""
         for piece in data.splitlines(keepends=True):
             # A line feed after a carriage return belongs to the same line end.
-            completes_crlf, self._is_after_cr = self._is_after_cr and piece == b"\n", piece.endswith(b"\r")
+            completes_crlf = self._is_after_cr and piece == b"\n"
+            self._is_after_cr = piece.endswith(b"\r")
             text = piece.rstrip(b"\r\n")
             self._event_bytes += len(text)
             if self._event_bytes > EVENT_MAX_BYTES:
@@ -47,9 +48,12 @@ class EventParser:
 
     def _end_line(self) -> Event | None:
         line = self._line.removeprefix(codecs.BOM_UTF8) if self._is_first_line else self._line
-        self._line, self._is_first_line = bytearray(), False
+        self._line = bytearray()
+        self._is_first_line = False
         if not line:
-            lines, self._lines, self._event_bytes = self._lines, [], 0
+            lines = self._lines
+            self._lines = []
+            self._event_bytes = 0
             return _parse_event(lines)
         try:
             self._lines.append(line.decode())
@@ -59,7 +63,8 @@ class EventParser:
 
 
 def _parse_event(lines: list[str]) -> Event | None:
-    name, event_id = "message", None
+    name = "message"
+    event_id = None
     data: list[str] = []
     for line in lines:
         field, _, value = line.partition(":")

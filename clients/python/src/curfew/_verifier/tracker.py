@@ -105,7 +105,8 @@ class Tracker:
 
     def open(self) -> None:
         """A new stream begins, or the stream has ended."""
-        self._parser, self.stream = EventParser(), None
+        self._parser = EventParser()
+        self.stream = None
         if not self.has_complete_list:
             self.position = None  # it stands behind a gap
 
@@ -124,17 +125,19 @@ class Tracker:
         """The next page of the list will be the first one."""
         while self.core.sweep(now):
             pass
-        self._list_cluster, self.cursor, self.is_full = None, None, False
+        self._list_cluster = None
+        self.cursor = None
+        self.is_full = False
 
     def read_list(self, body: bytes, now: Reading) -> bool:
         """Processes a page of the list; returns whether the list is complete. After an error, begin it again."""
-        list_cluster, self._list_cluster, self.cursor = self._list_cluster, None, None
+        list_cluster = self._list_cluster
+        self._list_cluster = None
+        self.cursor = None
         message = Message(body)
-        freshness, position, cursor = (
-            message.freshness_fields(),
-            message.position(),
-            message.optional_text("next_cursor"),
-        )
+        freshness = message.freshness_fields()
+        position = message.position()
+        cursor = message.optional_text("next_cursor")
         revocations = message.revocations()
         if self._redeem_nonce(message.optional_text("nonce"), freshness, now) is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
@@ -145,13 +148,16 @@ class Tracker:
             raise FeedError("the memory for revocations is full")
         self.core.set_time(freshness.now_ms, now.boot_us)
         if cursor is not None:
-            self._list_cluster, self.cursor = position.cluster, cursor
+            self._list_cluster = position.cluster
+            self.cursor = cursor
             return False
         if position.index < self._min_list_index:
             raise FeedError("the node that sent the list is behind")
         if self.position is None or self.position.index < position.index:
             self.position = position
-        self.has_complete_list, self.is_full, self._min_list_index = True, False, 0
+        self.has_complete_list = True
+        self.is_full = False
+        self._min_list_index = 0
         if self.stream:
             self.stream.since_us = now.boot_us
         self.watches.end_expired(now)
@@ -161,7 +167,8 @@ class Tracker:
         """Processes the response to an acknowledgement, which is an anchor too."""
         message = Message(body)
         freshness = message.freshness_fields()
-        sent_at, stream = self._redeem_nonce(message.optional_text("nonce"), freshness, now), self.stream
+        sent_at = self._redeem_nonce(message.optional_text("nonce"), freshness, now)
+        stream = self.stream
         if sent_at is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
         if stream and freshness.boot == stream.boot:
@@ -187,7 +194,8 @@ class Tracker:
 
     def forget_position(self) -> None:
         """A node has refused the position, so the list must be read."""
-        self.position, self.has_complete_list = None, False
+        self.position = None
+        self.has_complete_list = False
 
     def _handle_event(self, event: Event, now: Reading, update: StreamUpdate) -> None:
         if (event.name == "hello") == (self.stream is not None):
@@ -209,7 +217,8 @@ class Tracker:
             self._advance_index(freshness.index, now)
             update.renewed |= self._renew_lease(freshness, now)
         elif event.name == "revocation":
-            index, revocations = message.integer("index"), message.revocations()
+            index = message.integer("index")
+            revocations = message.revocations()
             if self._store_revocations(revocations, now):
                 self._record_pending(index, now)
             else:
@@ -225,8 +234,11 @@ class Tracker:
             self._handle_resync(message.position())
 
     def _handle_hello(self, message: Message, is_resumed: bool, now: Reading) -> None:
-        freshness, cluster, nonce = message.freshness_fields(), message.text("cluster"), message.optional_text("nonce")
-        subscriber, heartbeat_ms = message.text("subscriber"), message.integer("heartbeat_ms")
+        freshness = message.freshness_fields()
+        cluster = message.text("cluster")
+        nonce = message.optional_text("nonce")
+        subscriber = message.text("subscriber")
+        heartbeat_ms = message.integer("heartbeat_ms")
         self._set_cluster(cluster)
         # Without an id, a resync follows: what came before this log index has not arrived here.
         index = freshness.index if is_resumed else 0
@@ -252,14 +264,16 @@ class Tracker:
             for revocation in revocations:
                 self.core.revocations.add(revocation, now.boot_us)
         except FullError:
-            self.has_complete_list, self.is_full = False, True
+            self.has_complete_list = False
+            self.is_full = True
         self.watches.end_revoked(revocations)
         return not self.is_full
 
     def _advance_index(self, index: int, now: Reading) -> None:
         """Everything up to this log index is in force here."""
         if self.stream and index > self.stream.index:
-            self.stream.index, self.stream.since_us = index, now.boot_us
+            self.stream.index = index
+            self.stream.since_us = now.boot_us
 
     def _record_pending(self, index: int, now: Reading) -> None:
         self._advance_index(index, now)
@@ -271,7 +285,10 @@ class Tracker:
             raise FeedError("a resync is from a different cluster")
         self.core.allow_time_reset()
         self._pending_nonces.clear()
-        self.position, self._list_cluster, self.cursor, self.has_complete_list = None, None, None, False
+        self.position = None
+        self._list_cluster = None
+        self.cursor = None
+        self.has_complete_list = False
         self._min_list_index = max(position.index, self._min_list_index)
 
     def _set_position(self, position: Position) -> None:
@@ -285,8 +302,12 @@ class Tracker:
         if previous in (None, cluster):
             return
         self.core.clear()
-        self.position, self._list_cluster, self.cursor = None, None, None
-        self.has_complete_list, self.is_full, self._min_list_index = False, False, 0
+        self.position = None
+        self._list_cluster = None
+        self.cursor = None
+        self.has_complete_list = False
+        self.is_full = False
+        self._min_list_index = 0
         self.watches.end_all("session_revoked")
 
     def _redeem_nonce(self, nonce: str | None, freshness: FreshnessFields, now: Reading) -> Reading | None:

@@ -26,7 +26,8 @@ class Watch(NamedTuple):
 def claims_of(session: VerifiedSession) -> Claims:
     """The claims needed for a revocation lookup."""
     claims = session.claims
-    change, expires_ms = change_index(claims), claims["exp"] * 1000
+    change = change_index(claims)
+    expires_ms = claims["exp"] * 1000
     return Claims(claims, session.user_id, session.session_id, claims["rev"], change, session.kid, 0, expires_ms)
 
 

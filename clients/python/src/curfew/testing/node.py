@@ -67,11 +67,14 @@ class RunningNode:
     """
 
     def __init__(self, program: str, ports: Mapping[str, int], environment: Mapping[str, str]) -> None:
-        self.url, self.admin_url = f"http://127.0.0.1:{ports['api']}", f"http://127.0.0.1:{ports['admin']}"
+        self.url = f"http://127.0.0.1:{ports['api']}"
+        self.admin_url = f"http://127.0.0.1:{ports['admin']}"
         self.api_key = environment["CURFEW_ROOT_KEY"]
         self.redis_url = f"redis://:{self.api_key}@127.0.0.1:{ports['redis']}" if "redis" in ports else None
         self._sentinel = f"127.0.0.1:{ports['sentinel']}" if "sentinel" in ports else ""
-        self._binary, self._admin_port, self._environment = program, ports["admin"], environment
+        self._binary = program
+        self._admin_port = ports["admin"]
+        self._environment = environment
         self._directory = Path(tempfile.mkdtemp(prefix="curfew-node-"))
         self._process: subprocess.Popen[bytes] | None = None
         self._watchdog = subprocess.Popen(  # noqa: S603
@@ -177,7 +180,8 @@ def start_nodes(
     settings: Mapping[str, str] | None = None,
 ) -> list[RunningNode]:
     """Like :func:`start_node`, for nodes that form a cluster. The caller stops each of them."""
-    path, attempts = _find_binary(program), 0
+    path = _find_binary(program)
+    attempts = 0
     while True:
         attempts += 1
         try:

@@ -154,13 +154,12 @@ class Routes:
         return {"sessions": [record.shown() for record in records], "next_cursor": None}
 
     def _change(self, request: Asked) -> Any:
-        fields, record = (
-            _validate_fields(request.members, ChangeRequest.__annotations__),
-            self._find_session({"session_id": request.name}),
-        )
+        fields = _validate_fields(request.members, ChangeRequest.__annotations__)
+        record = self._find_session({"session_id": request.name})
         if not record.is_active:
             raise _problem(409, "session_ended", "the session has ended")
-        session, rotated = record.session, {}
+        session = record.session
+        rotated = {}
         for name in ("claims", "attributes"):
             session[name] = _merge_patch(session[name], fields.get(name, {}))
         session["version"] += 1

@@ -109,7 +109,8 @@ class Store:
 
     def sign(self, record: Record, audience: str | None) -> str:
         """A JWT for the service that asks, or for all that are known."""
-        session, now = record.session, int(time.time())
+        session = record.session
+        now = int(time.time())
         default_audiences = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
         audiences = session["audience"] if record.has_audience else default_audiences
         claims = {

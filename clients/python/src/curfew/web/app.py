@@ -133,7 +133,8 @@ class Web(WebSettings):
             await self._authenticate_bearer(state, bearer, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
-            state.identity, state.by_cookie = None, False  # The path takes logins from any site.
+            state.identity = None  # The path takes logins from any site.
+            state.by_cookie = False
         state.entered_at = time.monotonic()
         return state
 
@@ -143,9 +144,12 @@ class Web(WebSettings):
             try:
                 state.identity = await self.identifier.by_token(nodes, token)
             except TokenRefused as rejection:
-                state.refused, all_ended = rejection, all_ended and rejection.is_over
+                state.refused = rejection
+                all_ended = all_ended and rejection.is_over
             else:
-                state.by_cookie, state.refused, state.tokens = True, None, {token: name, **state.tokens}
+                state.by_cookie = True
+                state.refused = None
+                state.tokens = {token: name, **state.tokens}
                 state.extended_cookie = functools.partial(self._extended_cookie, state.request, token, name)
                 return
         if all_ended:
@@ -174,12 +178,16 @@ class Web(WebSettings):
             is_outdated = rejection.code in OUTDATED and not is_session_token(bearer)
             if is_outdated and session_id_in(bearer) == cookie_session_id:
                 return
-            state.refused, state.bearer = rejection, bearer if is_outdated else None
+            state.refused = rejection
+            state.bearer = bearer if is_outdated else None
         else:
             if identity.session.session_id == cookie_session_id:
                 return
-            state.refused, state.bearer = None, bearer
-        state.identity, state.by_cookie, state.set_cookie = identity, False, None
+            state.refused = None
+            state.bearer = bearer
+        state.identity = identity
+        state.by_cookie = False
+        state.set_cookie = None
 
     def refuse_cross_site(self, request: WebRequest, *, is_login: bool = True) -> None:
         """Refuses a request that the page of another site may have forged."""
@@ -200,7 +208,8 @@ class Web(WebSettings):
             self.identifier.cookie_ends.forget(key_of(previous_token))
         other_names = set(state.tokens.values()) - {self.cookie.name(state.request)}
         state.deletions = [self.cookie.delete(state.request, name) for name in sorted(other_names)]
-        state.set_cookie, state.is_tidying = self.cookie.set(state.request, token, max_age_seconds), False
+        state.set_cookie = self.cookie.set(state.request, token, max_age_seconds)
+        state.is_tidying = False
 
     def delete_cookie(self, state: LoginState) -> None:
         """Has the response delete the cookie, under each name that it has."""

@@ -22,7 +22,8 @@ def is_public(cache_control: str) -> bool:
 
 def depends_on_session(header: Callable[[str], str | None], *, is_private: bool) -> dict[str, str | None]:
     """The headers for a response that has read the session."""
-    vary, control = header("vary") or "", header("cache-control") or ""
+    vary = header("vary") or ""
+    control = header("cache-control") or ""
     changes: dict[str, str | None] = {}
     if "*" not in _names(vary):
         changes["Vary"] = _join(

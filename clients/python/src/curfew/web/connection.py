@@ -136,7 +136,8 @@ def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
 
 
 def _daphne_requests(scope: Mapping[str, Any]) -> Iterator[Any]:
-    server_class, reactor = sys.modules["daphne.server"].Server, sys.modules["twisted.internet.reactor"]
+    server_class = sys.modules["daphne.server"].Server
+    reactor = sys.modules["twisted.internet.reactor"]
     owners = [getattr(timer.func, "__self__", None) for timer in reactor.getDelayedCalls()]
     server = next((owner for owner in owners if isinstance(owner, server_class)), None)
     for request in list(server.connections if server else ()):

@@ -63,7 +63,9 @@ def _request_wrappers() -> list[Any]:
 class _ProbeRequest(HttpRequest):
     def __init__(self, path: str, session: Visitor) -> None:
         super().__init__()
-        self.method, self.path, self.curfew = "GET", path, session
+        self.method = "GET"
+        self.path = path
+        self.curfew = session
 
     def get_host(self) -> str:
         return "localhost"  # ALLOWED_HOSTS may lack it.

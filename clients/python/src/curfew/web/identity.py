@@ -65,7 +65,8 @@ class Identifier:
             claims = _decode_unverified(jwt).claims
         except LoginRequired:
             return False
-        audience, issuer = claims.get("aud"), claims.get("iss")
+        audience = claims.get("aud")
+        issuer = claims.get("iss")
         matches_audience = self._settings.audience in (audience if isinstance(audience, list) else [audience])
         if not matches_audience or not SESSION_ID.fullmatch(str(claims["sid"])):
             return False
@@ -209,7 +210,8 @@ class Identifier:
 
     def _check_while_stale(self, jwt: str) -> VerifiedSession:
         """Verifies without the lease. A node must accept the JWT too; it checks a key that is unknown here."""
-        core, session = self._verifier.core, _decode_unverified(jwt)
+        core = self._verifier.core
+        session = _decode_unverified(jwt)
         issuers = (str(session.claims.get("iss")),) if core.discovers_issuer else core.issuers
         try:
             parts = parse(jwt)

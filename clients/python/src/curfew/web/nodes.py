@@ -131,7 +131,8 @@ class BlockingNodes:
         """Does the work, or waits for the same work of another request."""
         future, is_first = self._flights.join(key)
         if is_first:
-            result, error = None, None
+            result = None
+            error = None
             try:
                 result = run(work())
             except BaseException as raised:
@@ -161,7 +162,8 @@ class AsyncNodes:
         return await asyncio.wrap_future(future)  # type: ignore[no-any-return]
 
     async def _run_and_publish(self, key: bytes, future: Future[Any], work: Callable[[], Awaitable[Any]]) -> None:
-        result, error = None, None
+        result = None
+        error = None
         try:
             result = await work()
         except BaseException as raised:

@@ -109,7 +109,8 @@ class WebRequest:
 
     def gets_lax_cookie(self, trusted_origins: Collection[str]) -> bool:
         """Whether a browser would have sent a ``Lax`` cookie with this safe request, or its origin is trusted."""
-        origin, site = self._lowercase_header("origin"), self._lowercase_header("sec-fetch-site")
+        origin = self._lowercase_header("origin")
+        site = self._lowercase_header("sec-fetch-site")
         if origin in trusted_origins:
             return True
         if not site:

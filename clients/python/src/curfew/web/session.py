@@ -100,7 +100,8 @@ class AsyncSession(Visitor):
             self._set_rotating_identity(self.web.identifier.fresh(None, response))
             return
         self.state.identity = self.web.identifier.fresh(response["session_token"], response)
-        self.state.by_cookie, self.state.end = True, None
+        self.state.by_cookie = True
+        self.state.end = None
         self._set_cookie(response)
 
     async def _revoke_retired_tokens(self, reason: str) -> None:
@@ -110,7 +111,8 @@ class AsyncSession(Visitor):
         self.state.retired_tokens = []
 
     def _previous_token(self) -> str | None:
-        identity, bearer = self.state.read(), self.state.bearer
+        identity = self.state.read()
+        bearer = self.state.bearer
         if identity is not None and self.state.by_cookie:
             return identity.token
         cookies = (*self._refresh_tokens.revocable, *self.state.tokens)
@@ -169,7 +171,10 @@ class AsyncSession(Visitor):
 
     def _set_rotating_identity(self, identity: Identity) -> None:
         state = self.state
-        state.identity, state.by_cookie, state.end, state.has_issued_tokens = identity, False, None, True
+        state.identity = identity
+        state.by_cookie = False
+        state.end = None
+        state.has_issued_tokens = True
 
     async def _revoke_refresh_cookies(self) -> None:
         jwt = self.state.presented_jwt
@@ -192,8 +197,10 @@ class AsyncSession(Visitor):
         If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
-        state, client = self.state, self._nodes.client
-        identity, bearer = state.read(), state.bearer
+        state = self.state
+        client = self._nodes.client
+        identity = state.read()
+        bearer = state.bearer
         if state.tokens or state.retired_tokens or self._refresh_tokens.revocable:
             self.web.refuse_cross_site(state.request, is_login=False)
         if refresh_token is not None:
@@ -225,7 +232,8 @@ class AsyncSession(Visitor):
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
         """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
         identity = self.state.logged_in()
-        user_id, session_id = identity.session.user_id, identity.session.session_id
+        user_id = identity.session.user_id
+        session_id = identity.session.session_id
         if keep_this:
             await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
         else:
@@ -321,7 +329,8 @@ class AsyncSession(Visitor):
 
         With the session, an event stream ends, and a download breaks.
         """
-        session_end, iterator = asyncio.ensure_future(self.time_to_cut()), aiter(parts)
+        session_end = asyncio.ensure_future(self.time_to_cut())
+        iterator = aiter(parts)
         chunk = asyncio.ensure_future(_next_chunk(iterator))
         try:
             while True:
@@ -346,7 +355,8 @@ class AsyncSession(Visitor):
 
     async def goes_on(self, *, renew: bool = False) -> bool:
         """Internal. Whether the session is active. If no node answers, it counts as active until its JWT expires."""
-        state, identity = self.state, self.state.identity
+        state = self.state
+        identity = self.state.identity
         if identity is None or state.end is not None:
             return False
         now = self.web.verifier.now
@@ -364,7 +374,8 @@ class AsyncSession(Visitor):
 
     async def _wait_for_revocation(self, identity: Identity) -> bool:
         """Returns whether the session was revoked, at the latest when it is time to look for a change."""
-        loop, wakeup = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        wakeup = asyncio.Event()
         codes: list[str] = []
 
         def on_revocation(code: str) -> None:
@@ -410,7 +421,8 @@ class AsyncSession(Visitor):
             raise RuntimeError("the response has already started, so the cookie cannot be set; call this earlier")
 
     def _set_cookie(self, response: SessionAnswer) -> None:
-        token, session = response["session_token"], response["session"]
+        token = response["session_token"]
+        session = response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
         self.web.set_cookie(self.state, token, max_age_of(session))
 
@@ -426,7 +438,8 @@ class AsyncSession(Visitor):
         if (mode := fields.pop("rotation", None)) is not None:
             if mode not in ("cookie", "body"):
                 raise ValueError('rotation must be "cookie" or "body"')
-            fields["rotation"], fields["attributes"][DELIVERY_ATTRIBUTE] = True, mode
+            fields["rotation"] = True
+            fields["attributes"][DELIVERY_ATTRIBUTE] = mode
         if "actor" in options:
             fields["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
         return fields
@@ -440,5 +453,6 @@ async def _next_chunk(parts: AsyncIterator[T]) -> list[T]:
 
 
 def _renewal_time(claims: dict[str, Any]) -> float:
-    issued_at, expires_at = int(claims["iat"]), int(claims["exp"])
+    issued_at = int(claims["iat"])
+    expires_at = int(claims["exp"])
     return issued_at + (expires_at - issued_at) * RENEW_AFTER

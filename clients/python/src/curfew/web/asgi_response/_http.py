@@ -71,7 +71,10 @@ class Response:
     def __init__(self, session: AsyncSession, app: Any, scope: Any, receive: Any, send: Send) -> None:
         self._session = session
         self._state = session.state
-        self._app, self._scope, self._receive, self._send = app, scope, receive, send
+        self._app = app
+        self._scope = scope
+        self._receive = receive
+        self._send = send
         self._timer: asyncio.TimerHandle | None = None
         self._watcher: asyncio.Task[None] | None = None
         self._task = asyncio.current_task()
