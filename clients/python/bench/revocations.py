@@ -1,4 +1,4 @@
-"""How soon 100 Python processes refuse a session after its revocation was acknowledged.
+"""Measures how soon 100 Python processes reject a session after its revocation is acknowledged.
 
 CURFEW_BIN=.../curfew python bench/revocations.py
 """
@@ -22,17 +22,17 @@ from curfew.verify import verdict
 PROCESSES = 100
 ROUNDS = 20
 TIMESTAMP_BYTES = 8
-"""The bytes of a time in a pipe: nanoseconds of the monotonic clock, which all processes share."""
+"""Timestamps are nanoseconds on the monotonic clock, which all processes share."""
 
 
 def serve(verifier: Verifier, jwt_pipe: int, report_pipe: int) -> None:
-    """Reads a JWT, says when it is accepted, and then when it is refused."""
+    """Reports when each JWT is accepted, and then when it is rejected."""
     with os.fdopen(jwt_pipe, "r") as lines:
         for line in lines:
             jwt = line.strip()
             codes = Queue[str]()
             while verdict(verifier, jwt) != "accepted":
-                verifier.ready(60)  # a busy machine
+                verifier.ready(60)  # A busy machine can make the verifier stale.
             verifier.watch(verifier.verify(jwt), codes.put)
             os.write(report_pipe, bytes(TIMESTAMP_BYTES))
             codes.get()
@@ -80,7 +80,7 @@ def main() -> None:
                 acknowledged = time.monotonic_ns()
                 delays_ms = [
                     max(rejected_at - acknowledged, 0) / 1_000_000 for rejected_at in read_timestamps()
-                ]  # most are sooner
+                ]  # Most processes reject the session before the acknowledgement.
                 medians.append(median(delays_ms))
                 maximums.append(delays_ms[-1])
             for pipe in pipes:

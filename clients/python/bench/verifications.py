@@ -1,4 +1,4 @@
-"""How many JWTs one core verifies in a second, beside PyJWT.
+"""Compares single-core verification throughput with PyJWT.
 
 python bench/verifications.py
 """
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 ROUNDS = 15
 JWTS = 1_000
 REPEATS = 20
-"""A JWT that was seen before is so cheap that a round verifies each this often."""
+"""Cached JWTs are so cheap to verify that each round repeats them."""
 
 
 def rate(verify: Callable[[str], dict[str, Any]], jwts: list[bytes]) -> float:
-    """Verifications in a second of processor time. Each JWT is a new text, as in a request."""
+    """Returns verifications per CPU second. Each JWT is a new string, as in a real request."""
     started_at = time.process_time()
     for jwt in jwts:
         assert verify(jwt.decode())["sub"] == "ada"
@@ -42,7 +42,7 @@ def rate(verify: Callable[[str], dict[str, Any]], jwts: list[bytes]) -> float:
 def main() -> None:
     """Prints the medians of alternating rounds."""
     jwts = [sign(int(time.time()), jti=f"{number:022}").encode() for number in range(JWTS)]
-    verifier = Verifier.__new__(Verifier)  # without the threads that follow a node
+    verifier = Verifier.__new__(Verifier)  # Avoids starting the background threads.
     verifier._subscription = PerProcess(lambda: Subscription(Settings.load(api_key="none")))
     verifier._subscription.get().has_started = True
 

@@ -1,4 +1,4 @@
-"""Writes src/curfew/types.py, the types of requests and responses, from a node's description of its API.
+"""Generates src/curfew/types.py from a node's OpenAPI document.
 
 python scripts/generate_types.py http://127.0.0.1:7400
 """
@@ -43,7 +43,7 @@ from ._typing import NotRequired
 
 
 def render(api: dict[str, Any]) -> str:
-    """The source of the module."""
+    """Returns the module's source code."""
     schemas = api["components"]["schemas"]
     operations = [api["paths"][path][method] for path, method in OPERATIONS]
     requests = [name for operation in operations for name in _referenced_schemas(operation.get("requestBody"), schemas)]
@@ -61,7 +61,7 @@ def render(api: dict[str, Any]) -> str:
 
 
 def _referenced_schemas(value: Any, schemas: dict[str, Any]) -> list[str]:
-    """The schemas that a value refers to, each after those that it needs itself."""
+    """Returns the names of the referenced schemas, dependencies first."""
     if isinstance(value, list):
         return [name for item in value for name in _referenced_schemas(item, schemas)]
     if not isinstance(value, dict):

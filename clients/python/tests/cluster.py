@@ -30,7 +30,7 @@ BINARY = Path(os.environ.get("CURFEW_BIN") or Path(__file__).parents[3] / "targe
 
 
 def wait_until(description: str, condition: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
-    """Waits for a fact, and returns it; fails if it does not come true."""
+    """Polls until the condition returns a truthy value, and returns that value."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):
         assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
@@ -39,7 +39,7 @@ def wait_until(description: str, condition: Callable[[], T | None], seconds: flo
 
 
 def create_certificate(directory: Path) -> tuple[str, str]:
-    """A certificate for 127.0.0.1 that has signed itself; returns the paths of it and of its key."""
+    """Creates a self-signed certificate for 127.0.0.1. Returns the certificate and key paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
     now = datetime.datetime.now(datetime.timezone.utc)
@@ -71,11 +71,10 @@ class Cluster:
 
     @property
     def urls(self) -> list[str]:
-        """The URLs of all nodes."""
         return [node.url for node in self.nodes]
 
     def call(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
-        """A request to the first node that answers well: to ``admin`` if the path says so."""
+        """Sends a request, failing over on connection and server errors."""
         headers = {"Authorization": f"Bearer {self.key}"}
         for node in self.nodes:
             url = (node.admin_url if path.startswith("/admin") else node.url) + path
@@ -89,7 +88,6 @@ class Cluster:
         raise AssertionError("no node answers")
 
     def start_session(self, user_id: str, **fields: Any) -> dict[str, Any]:
-        """Starts a session; returns the response."""
         session: dict[str, Any] = self.call("POST", "/v1/sessions", {"user_id": user_id, **fields})
         return session
 

@@ -22,20 +22,20 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[clusters.Cluster]:
-    """One node, for the tests that stop none."""
+    """A shared single-node cluster. Tests must not stop it."""
     with clusters.Cluster() as started:
         yield started
 
 
 @pytest.fixture(scope="session")
 def shop(cluster: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """The application web/apps/shop.py, for the tests that need no server of their own."""
+    """A shared server that runs web/apps/shop.py."""
     with serve_shop(tmp_path_factory.mktemp("shop"), cluster) as server:
         yield server
 
 
 @pytest.fixture(autouse=True)
 def _clear_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The settings of whoever runs the tests do not count."""
+    """Isolates the tests from the developer's settings."""
     for name in ("URL", "API_KEY", "KEY_FILE", "ISSUER", "AUDIENCE", "CA_FILE"):
         monkeypatch.delenv(f"CURFEW_{name}", raising=False)

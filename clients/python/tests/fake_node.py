@@ -1,4 +1,4 @@
-"""A node that answers what a test says, for what a real one does not do on demand."""
+"""A node with scripted responses, for behavior that a real node can't produce on demand."""
 
 from __future__ import annotations
 
@@ -12,15 +12,13 @@ if TYPE_CHECKING:
 
 
 class RecordedRequest(NamedTuple):
-    """A request."""
-
     method: str
     path: str
     headers: dict[str, str]
 
 
 class FakeNode:
-    """Gives its answers one after the other, and the last one for ever: a status, a body, and headers."""
+    """Sends the given (status, body, headers) responses in order, then repeats the last one."""
 
     def __init__(self, *responses: tuple[int, Any] | tuple[int, Any, dict[str, str]] | None) -> None:
         self.requests: list[RecordedRequest] = []
@@ -34,7 +32,7 @@ class FakeNode:
                 response = responses[min(len(node.requests), len(responses) - 1)]
                 node.requests.append(RecordedRequest(self.command, self.path, dict(self.headers)))
                 self.close_connection = True
-                if response is None:  # the connection is lost
+                if response is None:  # Simulates a dropped connection.
                     return
                 status, body, *headers = response
                 data = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -67,6 +65,6 @@ class FakeNode:
 
 
 def problem(status: int, code: str, **headers: str) -> tuple[int, Any, dict[str, str]]:
-    """An error as a node reports it."""
+    """Builds an error response in a node's format."""
     body = {"status": status, "code": code, "title": code, "detail": f"because of {code}", "request_id": "req-1"}
     return status, body, {name.replace("_", "-"): value for name, value in headers.items()}

@@ -1,4 +1,4 @@
-"""A TCP proxy whose connections a test can cut, or hold back."""
+"""A TCP proxy that can drop or stall connections."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ if TYPE_CHECKING:
 
 
 class Proxy:
-    """Passes on everything to a node."""
-
     def __init__(self, node_url: str) -> None:
         host, port = node_url.removeprefix("http://").split(":")
         self._node = host, int(port)
@@ -25,17 +23,16 @@ class Proxy:
         self.url = f"http://127.0.0.1:{self._server.getsockname()[1]}"
 
     def disconnect(self) -> None:
-        """Closes all connections, and each new one."""
+        """Closes all current and future connections."""
         self.is_disconnected = True
         for connection in self._sockets:
             _close(connection)
 
     def stall(self) -> None:
-        """Keeps the connections open, but passes nothing on."""
+        """Keeps connections open but stops forwarding data."""
         self._forwarding.clear()
 
     def restore(self) -> None:
-        """Works again."""
         self.is_disconnected = False
         self._forwarding.set()
 

@@ -23,7 +23,7 @@ JWKS = json.dumps({"keys": [{**json.loads(ECAlgorithm.to_jwk(PUBLIC_KEY)), "alg"
 
 
 def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
-    """A JWT as a node makes it."""
+    """Signs a JWT as a node would."""
     payload = {
         "iss": ISSUER,
         "sub": "ada",
@@ -40,7 +40,7 @@ def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
 
 
 def fresh_core(until_us: int = 1 << 62, jumps: int = 0) -> Core:
-    """A core that knows the key, and is fresh until this moment."""
+    """Creates a core that trusts the test key and has a lease."""
     core = Core(ISSUER, "curfew", 5, Clocks())
     core.set_keys(JWKS.encode(), core.key_fetches_requested)
     core.lease = Lease(jumps, until_us, 0, 2000)

@@ -1,4 +1,4 @@
-"""What the test vectors cannot hold: bytes that are not UTF-8, and texts at the limits of size."""
+"""Cases that the test vectors can't express: invalid UTF-8 and size limits."""
 
 from __future__ import annotations
 

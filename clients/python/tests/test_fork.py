@@ -1,4 +1,4 @@
-"""A process forks while a thread of its verifier may hold a lock of a library."""
+"""Forking while a verifier thread may hold a library's lock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import sys
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-# cryptography imports a name while it holds the lock of its first use. So each import is a moment for a fork.
+# cryptography imports modules while holding an initialization lock, so this script forks at every import.
 FORK_AT_EACH_IMPORT = """
 import builtins, os, signal, sys, threading, curfew
 from curfew._verifier.keys import Keys
@@ -39,7 +39,7 @@ builtins.__import__ = real_import
 assert not any(codes), codes
 """
 
-# The node is a socket that answers no handshake. So the verifier is in OpenSSL until it gives up and closes it.
+# The server never completes the handshake, so the verifier stays in OpenSSL until it times out.
 FORK_IN_A_HANDSHAKE = """
 import os, socket, ssl, curfew
 

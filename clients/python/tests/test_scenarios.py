@@ -1,4 +1,4 @@
-"""A verifier and real nodes. After the acknowledgement of a revocation, none may accept the session for long."""
+"""Checks against real nodes that a verifier rejects revoked sessions within the staleness bound."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def wait_for_verdict(verifier: Verifier, jwt: str, expected: str) -> None:
 
 
 def followed_url(verifier: Verifier) -> str:
-    """A verifier becomes fresh a moment before its status names the node."""
+    """Waits, because a verifier becomes fresh just before its status reports the node."""
     return wait_until("the verifier follows a node", lambda: verifier.status.node)
 
 
 @contextlib.contextmanager
 def paused(process: subprocess.Popen[Any] | None) -> Iterator[None]:
-    """Stops a child process for the block. Its threads may run on for a moment after the signal, so wait for them."""
+    """Suspends a child process, and waits until all of its threads have stopped."""
     assert process
     process.send_signal(signal.SIGSTOP)
     try:
@@ -82,7 +82,7 @@ def test_revoked_session_is_rejected(cluster: Cluster, verifier: Verifier) -> No
 
 
 def test_confirmation_waits_for_the_verifier(cluster: Cluster, verifier: Verifier) -> None:
-    cluster.revoke(user_id="nobody")  # A node confirms early only after the leases from before its start have ended.
+    cluster.revoke(user_id="nobody")  # A node can't confirm early until leases from before its startup expire.
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
     confirmed = cluster.revoke(session_token=session["session_token"])
@@ -111,7 +111,7 @@ def test_watch_reports_session_and_user_revocations(cluster: Cluster, verifier: 
     cluster.revoke(user_id="dropped")
     assert verdict(verifier, sessions["dropped"]["session_jwt"]) == "session_revoked"
     verifier.watch(verified["late"], recorder("late"))
-    # The thread of the feed may take the callback before `watch` does.
+    # The feed thread may take the callback before `watch` does.
     wait_until("the late watch has ended", lambda: notifications[2:] == [("late", "session_revoked")])
 
 
@@ -160,7 +160,6 @@ def test_revocation_arrives_despite_killed_node() -> None:
 
 
 def assert_recovers_on_stream(stream: object, cluster: Cluster, verifier: Verifier) -> None:
-    """The verifier becomes fresh, and gets a revocation on this stream."""
     session = cluster.start_session("ada")
     wait_for_verdict(verifier, session["session_jwt"], "accepted")
     check_revocation_bound(cluster, verifier, session)
@@ -177,11 +176,11 @@ def test_stream_survives_a_node_pause(cluster: Cluster, verifier: Verifier) -> N
 
 def test_wall_clock_jump_makes_verifier_stale(cluster: Cluster, verifier: Verifier) -> None:
     jwt = cluster.start_session("ada")["session_jwt"]
-    wait_for_verdict(verifier, jwt, "accepted")  # the test before has paused a node
+    wait_for_verdict(verifier, jwt, "accepted")  # The previous test paused the node.
     clocks = verifier._feed.clocks
     ahead_ns = 2_000_000_000
     try:
-        with verifier._feed.lock:  # keeps the threads of the verifier from renewing the lease
+        with verifier._feed.lock:  # Prevents lease renewal.
             clocks.wall_ns = lambda: time.time_ns() + ahead_ns
             assert verdict(verifier, jwt) == "verifier_stale"
         wait_for_verdict(verifier, jwt, "accepted")
@@ -212,7 +211,7 @@ def test_revocation_arrives_while_event_loop_is_blocked(cluster: Cluster, verifi
         session = cluster.start_session("ada")
         await verifier.aready()
         assert verdict(verifier, session["session_jwt"]) == "accepted"
-        cluster.revoke(session_token=session["session_token"])  # blocks the loop
+        cluster.revoke(session_token=session["session_token"])  # Blocks the event loop.
         return verdict(verifier, session["session_jwt"])
 
     assert asyncio.run(serve()) == "session_revoked"
@@ -229,7 +228,7 @@ def test_blocked_interpreter_rejects_revoked_jwt_and_keeps_stream(
     # The blocked verifier cannot acknowledge, so the confirmation waits until its lease has ended.
     revoke = "import curfew; curfew.Client().revoke(user_id='ada', confirm='everywhere')"
     command = shlex.join([sys.executable, "-c", revoke]).encode()
-    assert ctypes.PyDLL(None).system(command) == 0  # keeps the lock of the interpreter
+    assert ctypes.PyDLL(None).system(command) == 0  # PyDLL holds the GIL.
     assert verdict(verifier, session["session_jwt"]) != "accepted"
     wait_for_verdict(verifier, session["session_jwt"], "session_revoked")
     assert_recovers_on_stream(stream, cluster, verifier)
@@ -266,7 +265,7 @@ def test_forked_child_resubscribes_automatically(cluster: Cluster, verifier: Ver
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
     read_end, write_end = os.pipe()
-    with paused(cluster.nodes[0]._process):  # or the child could be fresh before its first verdict
+    with paused(cluster.nodes[0]._process):  # Keeps the child stale until its first verification.
         child = os.fork()
         if child == 0:
             with contextlib.suppress(BaseException):
@@ -286,7 +285,7 @@ def test_forked_child_resubscribes_automatically(cluster: Cluster, verifier: Ver
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 def test_child_forked_during_startup_becomes_ready(cluster: Cluster) -> None:
-    """As with `gunicorn --preload`: the threads of the parent have just begun."""
+    """Forks just after the parent's threads start, as `gunicorn --preload` does."""
     fork = """
 import os, curfew
 verifier = curfew.Verifier()

@@ -1,4 +1,4 @@
-"""The deterministic part of the verifier, besides the test vectors."""
+"""Deterministic verifier tests, including the test vectors."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_modifying_claims_does_not_affect_the_cache() -> None:
 
 
 def test_sweep_during_lookup_reports_stale() -> None:
-    """A thread was suspended after it had read the clocks, and revocations were deleted meanwhile."""
+    """Simulates a sweep while a verifying thread is suspended after reading the clocks."""
     core = fresh_core()
     jwt = sign()
     core.revocations.add(Revocation("session", SESSION, 0, None, 1000), NOW.boot_us)

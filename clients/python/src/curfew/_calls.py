@@ -26,39 +26,32 @@ if TYPE_CHECKING:
     from .settings import Settings
 
 ATTEMPT_SECONDS_MAX = 3.0
-"""The most seconds that one try at one node may take."""
 PAGE_LIMIT = "1000"
 PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
 RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
-"""Another node, or a later try, may do better."""
 API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
 
 
 @dataclass(frozen=True)
 class Call:
-    """A call of the API."""
-
     method: str
     path: str
     body: Mapping[str, Any] | None = field(default=None, repr=False)
     bearer: str | None = field(default=None, repr=False)
-    """A session token that stands for the API key."""
+    """A session token to send instead of the API key."""
     is_write: bool = False
-    """A write gets an ``Idempotency-Key``, so that a repetition is done only once."""
+    """Writes carry an ``Idempotency-Key``, so a retried write is applied only once."""
     may_wait: bool = False
-    """The node answers late on purpose, so a try may take half of the time that is left."""
+    """The node may delay its response deliberately, so an attempt may use half of the remaining time."""
 
 
 @dataclass(frozen=True)
 class Pause:
-    """Wait before the next try."""
-
     seconds: float
 
 
 def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
-    """Starts a session."""
     check_id_token(options)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
     return Call("POST", "/v1/sessions", body, is_write=True)
@@ -76,7 +69,7 @@ def check_id_token(options: Mapping[str, Any]) -> None:
 
 
 def authenticate(credential: Mapping[str, Any]) -> Call:
-    """Exchanges a credential for a JWT. That writes only if it extends the session."""
+    """Exchanges a credential for a JWT. This is a write only if it extends the session."""
     is_write = credential.get("extend_seconds") is not None
     return Call("POST", "/v1/sessions/authenticate", credential, is_write=is_write)
 
@@ -87,30 +80,26 @@ def refresh(refresh_token: str) -> Call:
 
 
 def get(session_id: str) -> Call:
-    """Shows a session."""
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
 def list_page(user_id: str, status: str, cursor: str | None) -> Call:
-    """A page of the sessions of a user."""
     query = {"status": status, "limit": PAGE_LIMIT, **({} if cursor is None else {"cursor": cursor})}
     return Call("GET", f"/v1/users/{_path_segment(user_id)}/sessions?{urlencode(query)}")
 
 
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
-    """Changes a session."""
     may_wait = changes.get("confirm") == "everywhere"
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
 
 
 def revoke(sessions: Mapping[str, Any]) -> Call:
-    """Ends sessions."""
     may_wait = sessions.get("confirm") == "everywhere"
     return Call("POST", "/v1/sessions/revoke", sessions, is_write=True, may_wait=may_wait)
 
 
 def _path_segment(text: str) -> str:
-    """A name as one part of a path, also if it is ``..``."""
+    """Escapes a path segment, including dots, so that ``..`` is not normalized away."""
     return quote(text, safe="").replace(".", "%2E")
 
 
@@ -122,27 +111,25 @@ def custom_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: 
 
 
 class Nodes:
-    """What a client remembers of the nodes. One that has failed comes last."""
+    """A client's failover order and its latest known log position."""
 
     def __init__(self, urls: tuple[str, ...]) -> None:
         self.position: str | None = None
-        """That of the last write. With it, a read at another node shows this write."""
+        """The position of the last write. Reads send it to get read-your-writes consistency on any node."""
         self.order = urls
-        """All nodes: the best one first."""
 
     def record_failure(self, url: str) -> None:
-        """The node gave no usable response."""
+        """Moves the node to the end of the failover order."""
         self.order = (*(node for node in self.order if node != url), url)
 
     def record_position(self, response: Response | NodeError | None) -> None:
-        """Notes the position of a response."""
         position = response.headers.get("Curfew-Position") if isinstance(response, Response) else None
         if position and _is_later(position, self.position):
             self.position = position
 
 
 def _is_later(position: str, known: str | None) -> bool:
-    """Whether a position, `<cluster>.<index>`, is of another cluster or later than the known one."""
+    """Whether a ``<cluster>.<index>`` position is later than ``known`` or from a different cluster."""
     cluster, _, index = position.partition(".")
     known_cluster, _, known_index = (known or "").partition(".")
     return cluster != known_cluster or (len(index), index) > (len(known_index), known_index)
@@ -184,7 +171,7 @@ def attempts(
                 nodes.record_position(response)
                 return result
             if result.code == "position_ahead":
-                nodes.position = None  # the cluster was restored from a copy
+                nodes.position = None  # The cluster was restored from a backup.
             elif result.status is not None and result.status not in RETRYABLE_STATUSES:
                 nodes.record_position(response)
                 raise result
@@ -217,7 +204,7 @@ def _json(body: Mapping[str, Any]) -> bytes:
 
 
 def _parse_response(response: Response) -> Any:
-    """The body of a good response, or the error that a bad one stands for."""
+    """Returns the body of a successful response, or otherwise the corresponding error."""
     try:
         body = json.loads(response.body) if response.body else None
     except ValueError:
@@ -232,7 +219,6 @@ def _no_response_error(reason: str) -> Unavailable:
 
 
 def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewError:
-    """The error that a response stands for."""
     status = response.status
     code = str(problem.get("code", "unexpected_response"))
     error_class: type[CurfewError]

@@ -33,17 +33,14 @@ class NodeError(Exception):
 
 @dataclass(frozen=True)
 class Request:
-    """A request to one node."""
-
     method: str
     url: str
     headers: Mapping[str, str] = field(repr=False)
     body: bytes | None = field(default=None, repr=False)
     timeout: float = 3.0
-    """The most seconds until the response is complete."""
+    """The timeout for the complete response, in seconds."""
 
     def build(self) -> httpx.Request:
-        """The same for httpx."""
         connect = min(self.timeout, CONNECT_SECONDS_MAX)
         timeout = httpx.Timeout(self.timeout, connect=connect).as_dict()
         return httpx.Request(
@@ -52,15 +49,13 @@ class Request:
 
 
 class Response(NamedTuple):
-    """A complete response."""
-
     status: int
     headers: Mapping[str, str]
     body: bytes
 
 
 class _BodyBuffer:
-    """Collects a body, within its limits."""
+    """Collects a response body, enforcing the size limit and the deadline."""
 
     def __init__(self, timeout: float) -> None:
         self._deadline = time.monotonic() + timeout
@@ -104,7 +99,7 @@ class Sender:
         return Response(response.status_code, response.headers, body.join())
 
     def open(self, request: Request) -> httpx.Response:
-        """Returns a response whose body is still to be read. ``timeout`` limits the wait for its head."""
+        """Returns a streaming response. The request's timeout applies to the wait for the headers."""
         httpx_request = request.build()
         try:
             response = self._handle(httpx_request)
@@ -123,7 +118,7 @@ class Sender:
         try:
             return self._transport.get().handle_request(request)
         finally:
-            leave_openssl()  # Only now: the session tickets of TLS 1.3 arrive before the first response.
+            leave_openssl()  # Not earlier, because TLS 1.3 session tickets arrive just before the first response.
 
 
 def _make_transport(context: Callable[[], ssl.SSLContext]) -> httpx.HTTPTransport:
@@ -150,7 +145,7 @@ class _LoopConnections(NamedTuple):
 
 
 async def _close_with_loop(transport: httpx.AsyncHTTPTransport) -> AsyncGenerator[None, None]:
-    """An event loop has no hook for its end, but it closes each generator that has begun."""
+    """Closes the transport at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
     try:
         yield
     finally:
@@ -200,8 +195,8 @@ _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepa
 
 
 def read(response: httpx.Response, idle_timeout: float) -> Iterator[bytes]:
-    """The parts of a body as they arrive. Raises :class:`NodeError` when the connection ends or is silent."""
-    # httpx looks at the time limit again when the body begins.
+    """Yields body chunks. Raises :class:`NodeError` if the connection breaks or is idle for too long."""
+    # httpx rereads the timeout when it starts reading the body.
     response.request.extensions["timeout"]["read"] = idle_timeout
     try:
         yield from response.iter_raw()
@@ -210,7 +205,7 @@ def read(response: httpx.Response, idle_timeout: float) -> Iterator[bytes]:
 
 
 def _reason(error: httpx.TransportError) -> str:
-    """What went wrong, without the URL."""
+    """Describes the error without including the URL."""
     if isinstance(error, httpx.TimeoutException):
         return "it did not respond in time"
     return str(error) or type(error).__name__

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from .types import AcrName
     from .web import WebOptions
 
-    # Each framework has types of its own for these three.
+    # Each framework defines these types differently.
     Scope: TypeAlias = Any
     Receive: TypeAlias = Any
     Send: TypeAlias = Any
@@ -66,7 +66,7 @@ class CurfewMiddleware:
             web = self._web
             refuse_unreachable_guards(self._app, scope.get("app"))
             await self._patch_litestar()
-        except CurfewError as error:  # A setting is wrong. The server then says so, and ends.
+        except CurfewError as error:  # A setting is invalid. The server reports the error and exits.
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
             raise  # Starlette's test client waits for this.
@@ -83,7 +83,7 @@ class CurfewMiddleware:
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self._patch_litestar()
-        if not self._has_checked_routes:  # A server may have no lifespan, and a lifespan may add routes.
+        if not self._has_checked_routes:  # Lifespan events may be disabled, or their handlers may add routes.
             refuse_unreachable_guards(self._app, scope.get("app"))
             self._has_checked_routes = True
         request = _request(scope)
@@ -158,7 +158,7 @@ def login_required(
 
 
 def _is_view(app: App) -> bool:
-    """A route decorator keeps the view that it has got, so no request would reach a guard above it."""
+    """Detects a view. A route decorator registers the unwrapped view, which would bypass a guard above it."""
     if not inspect.isfunction(app):
         return False
     parameters = inspect.signature(app).parameters

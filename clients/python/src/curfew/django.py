@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 V = TypeVar("V", bound="Callable[..., Any]")
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
 _SHARED_WITH_NINJA: set[Any] = set()
-"""The views of Django Ninja that the application has also guarded for another route."""
+"""Django Ninja views that the application has also guarded for another route."""
 
 
 class DjangoSession(Session):
@@ -60,7 +60,7 @@ class DjangoSession(Session):
         self.achange = session.change
         self.aended = session.ended
         self.refusal: CurfewError | None = None
-        """Why the request must not reach its view."""
+        """The error that prevents the request from reaching its view."""
 
     @property
     @async_unsafe
@@ -125,7 +125,7 @@ class CurfewMiddleware:
         return curfew_request
 
     def _attach_rejected_session(self, request: HttpRequest, error: CurfewError) -> Request:
-        """The request passes the other middleware without a user, so that the refusal gets their CORS headers."""
+        """Lets a rejected request continue anonymously, so that other middleware adds CORS headers to the error."""
         state = LoginState(_request(request), error=error)
         if answer_to(error, state.request) is None:
             raise error
@@ -134,8 +134,8 @@ class CurfewMiddleware:
         return curfew_request
 
     def process_view(self, request: Request, view: object = None, *_: object) -> HttpResponseBase | None:
-        """Keeps a request that was refused from its view."""
-        for shared in tuple(_SHARED_WITH_NINJA):  # `view = login_required(view)` shows only after the import.
+        """Stops a rejected request before it reaches its view."""
+        for shared in tuple(_SHARED_WITH_NINJA):  # `view = login_required(view)` is detectable only after import.
             _reject_guard_above_route(shared)
         if rest_framework := sys.modules.get("curfew.rest_framework"):
             rest_framework.refuse_unread_permission(view)
@@ -143,7 +143,7 @@ class CurfewMiddleware:
         return None if rejection is None else self.process_exception(request, rejection)
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponseBase | None:
-        """Makes the response to an error that a view has let through."""
+        """Converts an uncaught Curfew error into a response."""
         if not isinstance(exception, CurfewError):
             return None
         response = answer_to(exception, _request(request), self._web.login_url)
@@ -166,8 +166,8 @@ class CurfewMiddleware:
             if new_value is not None:
                 response[name] = new_value
         for cookie in cookies:
-            response.cookies.load(cookie)  # The test client of Django reads only these.
-        # A file that is the same for all users keeps the fast path of the server.
+            response.cookies.load(cookie)  # Django's test client reads only `response.cookies`.
+        # Don't wrap files that are the same for all users, so that the server can use its fast path.
         needs_watch = isinstance(response, StreamingHttpResponse) and (
             state.was_read or "Content-Length" not in response
         )
@@ -219,14 +219,14 @@ def _reject_guard_above_route(view: Any) -> None:
 
 
 def _is_called_by_ninja() -> bool:
-    """For ``add_decorator``, Ninja guards the view of a route, and keeps the result. It also imports routers."""
+    """Detects Ninja's ``add_decorator``, which does use the guarded view. Modules that Ninja imports don't count."""
     since_import = itertools.takewhile(lambda frame: frame.f_code.co_name != "<module>", callers())
     return any(str(frame.f_globals.get("__name__")).startswith("ninja.") for frame in since_import)
 
 
 @functools.cache
 def _ninja_route_markers() -> frozenset[str]:
-    """The attributes that a route of Django Ninja gives to its view. The route calls that view, and no later guard."""
+    """Returns the attributes that Ninja sets on a registered view. A guard added after that is bypassed."""
 
     def view(request: HttpRequest) -> None:
         pass
@@ -250,7 +250,7 @@ def session_of(request: object) -> DjangoSession:
     return session
 
 
-@csrf_exempt  # The middleware refuses cross-site requests.
+@csrf_exempt  # The middleware rejects cross-site requests.
 def devices(request: Request) -> HttpResponse:
     """The "Your devices" page: ``path("devices", devices)``."""
     return _response(run(show_devices(session_of(request).steps, request.body)))

@@ -45,14 +45,14 @@ __all__ = ["Curfew", "Session", "devices", "login_required"]
 _WRAPPED: weakref.WeakSet[Any] = weakref.WeakSet()
 """The functions that ``login_required`` has wrapped."""
 _APPS: weakref.WeakSet[Flask] = weakref.WeakSet()
-"""The applications with sessions. They may share a view that only one of them guards."""
+"""All applications that use the extension. They may share a view that only one of them guards."""
 
 
 class Curfew:
     """The extension: ``Curfew(app)``, or ``curfew = Curfew()`` and later ``curfew.init_app(app)``."""
 
     def __init__(self, app: Flask | None = None, **options: Unpack[WebOptions]) -> None:
-        # A wrong setting fails now; the API key may come later.
+        # Validate the settings now. The API key may be provided later.
         self._needs_cache_check = WebSettings(options.copy()).check_caches
         self._checked_apps: weakref.WeakSet[Flask] = weakref.WeakSet()
         self._options = options
@@ -61,13 +61,13 @@ class Curfew:
             self.init_app(app)
 
     def init_app(self, app: Flask) -> None:
-        """Adds the sessions to an application. They start with its first request."""
+        """Registers the extension. It connects to the cluster on the first request."""
         self._check_cache()
         app.extensions["curfew"] = self
         _APPS.add(app)
         globals_class: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
         app.app_ctx_globals_class = globals_class
-        # A test may keep one application context for several requests. A stream reads `g` after the teardown.
+        # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
         app.url_value_preprocessors.setdefault(None, []).insert(0, lambda *_: g.pop("curfew", None))
         app.before_request(self._before_request)
         app.teardown_request(_disconnect_rejected_socket)
@@ -92,7 +92,7 @@ class Curfew:
             self._needs_cache_check = False
 
     def _check_app(self) -> None:
-        """Only the first request shows that an application is complete. After a failure, each request fails."""
+        """Checks the setup at request time, when it is complete. If the check fails, every request fails."""
         app = cast("Any", current_app)._get_current_object()
         self._check_cache()
         flask_cache.keep_pages_of_users_out(app)
@@ -106,7 +106,7 @@ class Curfew:
         g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
 
     def _session(self, app_globals: Any) -> Session:
-        """``g.curfew``. An event of Flask-SocketIO has the request of its handshake, and no ``before_request``."""
+        """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
         if not _is_socket_event():
             return cast("Session", app_globals.__getattr__("curfew"))
         event = cast("Any", request)
@@ -128,7 +128,7 @@ class Curfew:
         if session is None:
             return response
         state = session.state
-        # Some extensions, such as Flask-RESTful, answer errors by themselves.
+        # Some extensions, such as Flask-RESTful, handle errors themselves.
         error_response = state.error and response.status_code == 500 and answer_to(state.error, state.request)
         if error_response:
             response.status_code = error_response.status
@@ -141,10 +141,10 @@ class Curfew:
                 response.headers.add(name, value)
         for cookie in cookies:
             response.headers.add("Set-Cookie", cookie)
-        # A file that is the same for all users keeps the fast path of the server.
+        # Don't wrap files that are the same for all users, so that the server can use its fast path.
         if response.is_streamed and state.identity is not None and (state.was_read or response.content_length is None):
             chunks = cast("Any", response.response)
-            response.call_on_close(getattr(chunks, "close", bool))  # A response to HEAD never begins to read the parts.
+            response.call_on_close(getattr(chunks, "close", bool))  # A HEAD response never iterates over the body.
             response.response = session.until_ended(chunks)
             response.direct_passthrough = False
         return response
@@ -161,14 +161,14 @@ def _is_socket_event() -> bool:
 
 
 def _disconnect_rejected_socket(_error: BaseException | None) -> None:
-    """Socket.IO keeps a client whose ``connect`` handler has raised, and sends it each broadcast."""
+    """Socket.IO would otherwise keep broadcasting to a client whose ``connect`` handler raised."""
     event = cast("Any", request)
     if _is_socket_event() and event.event["message"] == "connect" and hasattr(event, "curfew") and g.curfew.state.error:
         current_app.extensions["socketio"].server.disconnect(event.sid, namespace=event.namespace)
 
 
 def _reject_guard_above_route(app: Flask) -> None:
-    """There, the route has the bare function, which has lost its name to a guard that no route has."""
+    """Raises if a route registered a bare function whose guarded wrapper is never used."""
     handlers = [handler for other in list(_APPS) for handler in _handlers(other)]
     guarded = {view for handler in handlers for view in getattr(handler, "curfew_wraps", ())}
     for view in filter(inspect.isfunction, _handlers(app)):
@@ -177,7 +177,7 @@ def _reject_guard_above_route(app: Flask) -> None:
 
 
 def _handlers(app: Flask) -> Iterator[Any]:
-    """The views, the hooks before them, and the handlers of Flask-SocketIO."""
+    """Yields the views, ``before_request`` hooks, and Flask-SocketIO handlers."""
     yield from app.view_functions.values()
     for hooks in app.before_request_funcs.values():
         yield from hooks
@@ -187,7 +187,6 @@ def _handlers(app: Flask) -> Iterator[Any]:
 
 
 def _wrapper_chain(view: Any) -> Iterator[Any]:
-    """A function, and those that its decorators wrap."""
     while inspect.isfunction(view):
         yield view
         view = getattr(view, "__wrapped__", None)

@@ -42,7 +42,7 @@ class CurfewUser:
 
     @property
     def pk(self) -> str:
-        """The id, under the name by which throttles read it."""
+        """An alias for ``id``, used by throttles."""
         return self.id
 
     def __str__(self) -> str:
@@ -50,7 +50,7 @@ class CurfewUser:
 
 
 class CurfewAuthentication(BaseAuthentication):
-    """Makes ``request.user`` the user of the session, and ``request.auth`` the session."""
+    """Sets ``request.user`` to the session's user and ``request.auth`` to the session."""
 
     def authenticate(self, request: Request) -> tuple[Any, DjangoSession] | None:
         """Returns ``None`` if nobody is logged in, so that public views and other authentication classes still run."""
@@ -67,7 +67,7 @@ class CurfewAuthentication(BaseAuthentication):
         return CurfewUser(str(session.user_id), session.claims or {})
 
     def authenticate_header(self, request: Request) -> str:
-        """``WWW-Authenticate``. Without it, the response would be 403."""
+        """Returns the ``WWW-Authenticate`` value, without which the status would be 403."""
         rejection = session_of(request).state.refused
         return "Bearer" if rejection is None else challenge_for(rejection)
 
@@ -79,7 +79,7 @@ class DjangoUserAuthentication(CurfewAuthentication):
     """The model field that contains the ID you pass to ``login``."""
 
     def get_user(self, session: DjangoSession) -> Any:
-        """The row of the user."""
+        """Loads the user from the database."""
         try:
             return get_user_model()._default_manager.get(**{self.user_field: session.user_id})
         except (ObjectDoesNotExist, ValidationError, ValueError):
@@ -100,7 +100,7 @@ class _Permission(BasePermission):
         session = session_of(request)
         earlier_error = session.state.error
         try:
-            run(session.steps.check(self.guard))  # The middleware makes the response to a refusal.
+            run(session.steps.check(self.guard))  # The middleware turns a rejection into a response.
         except (LoginRequired, StepUpRequired) as rejection:
             if not _has_alternative(view):
                 raise
@@ -117,12 +117,12 @@ def _has_alternative(view: Any) -> bool:
 
 
 def _deny(rejection: CurfewError, request: Request, *_: object, **__: object) -> NoReturn:
-    """For its forms and for ``OPTIONS``, the framework tries other methods, and catches only its own errors."""
+    """The framework probes other methods for its forms and for ``OPTIONS``, and catches only its own errors then."""
     raise rejection if request.method == request._request.method else PermissionDenied()
 
 
 def _flatten(permission: object) -> Iterator[Any]:
-    """A permission or its class, and the operands of its ``&``, ``|`` and ``~``."""
+    """Yields a permission or permission class and, recursively, the operands of ``&``, ``|``, and ``~``."""
     yield permission
     for name in ("op1", "op2", "op1_class", "op2_class"):
         if hasattr(permission, name):
@@ -130,11 +130,11 @@ def _flatten(permission: object) -> Iterator[Any]:
 
 
 def refuse_unread_permission(view: Any) -> None:
-    """Internal. The framework reads ``@permission_classes`` only below ``@api_view``."""
+    """Internal. Raises if ``@permission_classes`` is ignored because it isn't below ``@api_view``."""
     view_class = getattr(view, "cls", None)
     readers = [getattr(view_class, name, None) for name in ("get_permissions", "check_permissions")]
     if any(getattr(reader, "__module__", None) != "rest_framework.views" for reader in readers):
-        return  # The application may read them by itself.
+        return  # The view's overrides may read the permissions.
     names = view.actions.values() if getattr(view, "actions", None) else view.cls.http_method_names
     for handler in (view, *(getattr(view_class, name, None) for name in names)):
         parts = [part for permission in getattr(handler, "permission_classes", ()) for part in _flatten(permission)]

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
 STAND_IN_KEY = "key-of-the-stand-in"
-"""What is made under a stand-in needs no API key. This one is never sent to a node."""
+"""The placeholder API key used with the fake cluster. It is never sent to a node."""
 _CREATE_KEY_HINT = (
     "run `curfew applications add NAME`, then set the variables that it prints "
     "(instead of CURFEW_API_KEY, you can set CURFEW_KEY_FILE to a file that contains the key)"
@@ -57,7 +57,7 @@ class SettingsOptions(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Settings:
-    """Internal. Complete settings. :meth:`load` makes them."""
+    """Internal. Resolved settings, created by :meth:`load`."""
 
     nodes: tuple[str, ...]
     api_key: str = field(repr=False)
@@ -93,7 +93,7 @@ class Settings:
         return settings
 
     def ssl_context(self) -> ssl.SSLContext:
-        """What checks the certificates of the nodes. It trusts nobody if no node has an ``https`` URL."""
+        """Creates the TLS context for node connections. It loads no CAs unless a node uses ``https``."""
         if not any(node.startswith("https:") for node in self.nodes):
             return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
@@ -105,7 +105,7 @@ class Settings:
 
 
 def check_options(options: Mapping[str, Any]) -> None:
-    """Checks the settings that are given, without a look at the environment."""
+    """Validates explicit options without reading the environment."""
     if unknown := set(options) - SettingsOptions.__annotations__.keys():
         raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
     leeway_seconds = options.get("leeway_seconds", 0)
@@ -123,12 +123,12 @@ def check_options(options: Mapping[str, Any]) -> None:
 
 
 def wrong_setting(message: str) -> SettingsError:
-    """The error for a setting."""
+    """Creates the error for an invalid setting."""
     return SettingsError(message, code="invalid_settings")
 
 
 def _clean(value: str | None) -> str:
-    """The value without what editors and shells add: a byte-order mark, white space, quotes."""
+    """Strips what editors and shells add: a byte order mark, whitespace, and quotes."""
     text = (value or "").strip().removeprefix("\ufeff").strip()
     quoted = len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'"
     return _clean(text[1:-1]) if quoted else text
@@ -148,7 +148,7 @@ def _parse_issuers(setting: object) -> tuple[str, ...]:
 
 
 def key_is_missing() -> ApiKeyRefused:
-    """The error, with the remedy."""
+    """Creates the error for a missing API key."""
     test_hint = "; tests need no key with curfew.testing: use the fixture `curfew`, or call install() in conftest.py"
     hint = test_hint if "pytest" in sys.modules else ""
     return ApiKeyRefused(f"there is no API key; {_CREATE_KEY_HINT}{hint}", code="api_key_missing")
@@ -165,7 +165,6 @@ def _api_key(option: str | None) -> str:
 
 
 def _read_file_from_env(variable: str) -> str:
-    """The text of the file that a variable of the environment names."""
     path = _clean(os.environ.get(variable))
     if not path:
         return ""
@@ -192,7 +191,7 @@ def _parse_nodes(option: str | Iterable[str]) -> tuple[str, ...]:
 
 
 def _parse_node_url(url: str) -> str:
-    """Checks the URL of a node. No message repeats the URL, because it may have a password."""
+    """Errors never include the full URL, because it may contain a password."""
     try:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port

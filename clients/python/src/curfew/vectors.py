@@ -40,7 +40,7 @@ class Scenario:
         self.has_left = False
 
     def wrong_steps(self) -> Iterator[int]:
-        """The numbers of the steps that went wrong."""
+        """Yields the indexes of the steps that fail."""
         for number, step in enumerate(self.scenario["steps"]):
             self.boot_us = step["boot_us"]
             self.wall_ms = step["wall_ms"]
@@ -71,7 +71,7 @@ class Scenario:
         return True
 
     def _apply_response(self, action: str, value: str) -> None:
-        """A response that cannot be read changes nothing; the next steps show that."""
+        """Ignores invalid responses. Later steps verify that they had no effect."""
         now = self.clocks.read()
         try:
             if action == "list":

@@ -1,4 +1,4 @@
-"""What the verifier returns for a JWT that it accepts."""
+"""The result of a successful verification."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ class VerifiedSession:
 
     Attributes:
         user_id: The user.
-        session_id: The id of the session: ``ses_`` and 22 characters.
+        session_id: The session ID: ``ses_`` and 22 characters.
     """
 
     __slots__ = ("_claims", "_own_claims", "kid", "session_id", "user_id")
@@ -32,7 +32,7 @@ class VerifiedSession:
 
     @property
     def expires_at(self) -> datetime:
-        """When the JWT expires; the session itself may live on."""
+        """When the JWT expires. The session may last longer."""
         return datetime.fromtimestamp(self._claims["exp"], tz=timezone.utc)
 
     def __repr__(self) -> str:
@@ -40,7 +40,7 @@ class VerifiedSession:
 
 
 def _copy(value: Any) -> Any:
-    """A copy of a dict or a list that came from JSON."""
+    """Deep-copies a JSON object or array."""
     copy = value.copy()
     for name, child in copy.items() if type(copy) is dict else enumerate(copy):
         if type(child) is dict or type(child) is list:

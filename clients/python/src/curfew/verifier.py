@@ -38,9 +38,9 @@ class VerifierStatus:
     node: str | None
     """The URL of the node that it follows."""
     revocations: int
-    """How many revocations it remembers."""
+    """The number of stored revocations."""
     trouble: str | None
-    """Why it disconnected from the last node, while it is not following any."""
+    """The reason for the last disconnect, or ``None`` while connected."""
 
 
 class Verifier:
@@ -70,7 +70,7 @@ class Verifier:
             self._subscription.get().start()
 
     def _ensure_subscription(self) -> Subscription:
-        """What follows the feed in this process. It starts now at the latest."""
+        """Returns this process's subscription, starting it if necessary."""
         subscription = self._subscription.get()
         if not (subscription.has_started or self._is_closed or _process.is_uwsgi_master()):
             subscription.start(is_late=True)
@@ -124,9 +124,7 @@ class Verifier:
         if not _process.is_uwsgi_master():
             self._wait_until_ready(self._feed, timeout)
             return
-        temporary = Subscription(
-            self._settings
-        )  # Each worker follows by itself, and no thread may be left for the fork.
+        temporary = Subscription(self._settings)  # No thread may be running when uWSGI forks its workers.
         temporary.start()
         try:
             self._wait_until_ready(temporary.feed, timeout)
@@ -155,7 +153,7 @@ class Verifier:
 
     @property
     def status(self) -> VerifierStatus:
-        """What the verifier knows now."""
+        """The verifier's current state."""
         feed = self._feed
         return VerifierStatus(
             fresh=feed.is_ready(),
@@ -186,25 +184,25 @@ class Verifier:
 
 
 class LazyVerifier(Verifier):
-    """The verifier of a web application. It starts with its first use, so never in a process that only forks."""
+    """A verifier that starts on first use, so it never runs in a process that only forks workers."""
 
     _starts_eagerly = False
 
     def start(self) -> None:
-        """Starts now, in a process that serves requests."""
+        """Starts the verifier. Call this only in a process that serves requests."""
         self._ensure_subscription()
 
     def wait_for_start(self) -> None:
-        """Spares the first requests of a process a call to a node."""
+        """Waits briefly for startup, so that the first requests don't have to call a node."""
         self._ensure_subscription().wait_for_start()
 
     @property
     def core(self) -> Core:
-        """What it knows, even while it is stale."""
+        """The verifier's state, which is available even while it is stale."""
         return self._feed.core
 
     def now(self) -> float:
-        """The later of the wall clock and cluster time, in Unix seconds. So a slow clock extends nothing."""
+        """Returns the later of the wall clock and cluster time in Unix seconds, so a slow clock can't delay expiry."""
         feed = self._feed
         return max(time.time(), feed.core.now_ms(feed.clocks.read()) / 1000)
 

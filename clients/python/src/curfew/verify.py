@@ -15,7 +15,7 @@ from .verifier import Verifier
 
 
 def main() -> int:
-    """Returns 2 if the settings are wrong, or the nodes refuse the API key."""
+    """Returns 2 if the settings are invalid or the nodes reject the API key."""
     try:
         with Verifier() as verifier:
             try:
@@ -31,7 +31,7 @@ def main() -> int:
 
 
 def verdict(verifier: Verifier, jwt: str) -> str:
-    """``accepted``, or the code of the refusal."""
+    """Returns ``accepted`` or the error code."""
     try:
         verifier.verify(jwt)
     except Refused as rejection:

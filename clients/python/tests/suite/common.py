@@ -1,4 +1,4 @@
-"""What the applications for clients/suite share."""
+"""Code shared by the applications that clients/suite tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Django under WSGI or ASGI. With `REST_FRAMEWORK` in the environment, the views are of Django REST framework."""
+"""Django under WSGI or ASGI. Set `REST_FRAMEWORK` to use Django REST framework views."""
 
 from __future__ import annotations
 

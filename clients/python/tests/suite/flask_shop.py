@@ -1,4 +1,4 @@
-"""Flask."""
+"""The Flask application for clients/suite."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ async def handle_socket(socket: WebSocket) -> None:
 
 
 class Devices:
-    """Starlette takes an object for an ASGI application, and a function for a handler."""
+    """Starlette treats an object as an ASGI application, but a function as a handler."""
 
     __call__ = staticmethod(devices)
 

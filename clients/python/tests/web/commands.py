@@ -1,4 +1,4 @@
-"""How users run the programs of the pages."""
+"""The commands that run the documented examples."""
 
 UVICORN = ("uvicorn", "--port={port}", "--host=localhost")
 GUNICORN = ("gunicorn", "--bind=localhost:{port}", "--preload", "--workers=2")

@@ -1,4 +1,4 @@
-"""What the metrics of a node say."""
+"""Reads a node's metrics."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def authentication_count(cluster: Cluster) -> int:
-    """How many requests to authenticate the first node has answered."""
+    """Counts the authentication requests that the first node has served."""
     headers = {"Authorization": f"Bearer {cluster.key}"}
     metrics = httpx.get(f"{cluster.nodes[0].admin_url}/metrics", headers=headers, trust_env=False).text
     pattern = r'curfew_http_requests_total\{listener="api",route="/v1/sessions/authenticate".*\} (\d+)'

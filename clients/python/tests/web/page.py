@@ -1,4 +1,4 @@
-"""The programs in the manual and README.md, which the tests run unchanged."""
+"""Extracts the examples from the manual and README.md, so that tests run them unchanged."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _EXAMPLE = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MUL
 
 
 def examples() -> dict[str, str]:
-    """The programs by the names of their files, which stand in their first lines. A later part continues a program."""
+    """Returns the examples, keyed by the file name in their first line. Blocks with the same name are joined."""
     sources: dict[str, str] = {}
     for page in PAGES:
         parts = _EXAMPLE.findall(page.read_text(encoding="utf-8"))
@@ -22,7 +22,7 @@ def examples() -> dict[str, str]:
 
 
 def verifier_example() -> str:
-    """The program in docs/use/verifiers.md, which expects a variable ``jwt``."""
+    """Returns the example in docs/use/verifiers.md, which expects a ``jwt`` variable."""
     page = (ROOT / "docs/use/verifiers.md").read_text(encoding="utf-8")
     match = re.search(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     assert match, "the page has no program in Python"
@@ -30,7 +30,6 @@ def verifier_example() -> str:
 
 
 def write_examples(directory: Path) -> None:
-    """Writes all of them to a folder."""
     for name, text in examples().items():
         prefix = DJANGO_SETTINGS if name == "settings.py" else ""
         (directory / name).write_text(prefix + text, encoding="utf-8")
@@ -42,4 +41,4 @@ ROOT_URLCONF = "urls"
 ALLOWED_HOSTS = ["localhost"]
 MIDDLEWARE = ["django.middleware.common.CommonMiddleware"]
 """
-"""What a new project has in its ``settings.py``, as far as it matters here."""
+"""The relevant parts of a new project's ``settings.py``."""

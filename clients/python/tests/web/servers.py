@@ -1,4 +1,4 @@
-"""Web servers in processes of their own, as users run them."""
+"""Runs web servers in separate processes."""
 
 from __future__ import annotations
 
@@ -22,29 +22,26 @@ if TYPE_CHECKING:
 
 APPS = Path(__file__).parent / "apps"
 START_SECONDS = 60.0
-"""How long a web server may need on a machine that is busy."""
+"""The startup timeout, which allows for a busy machine."""
 
 
 class Server:
-    """A web server that runs."""
-
     def __init__(self, url: str, process: subprocess.Popen[bytes], log: Path) -> None:
         self.url = url
         self.process = process
         self._log = log
 
     def log(self) -> str:
-        """What it has printed."""
         return self._log.read_text()
 
     def browser(self) -> httpx.Client:
-        """A browser of its own."""
+        """Creates a client with an empty cookie jar."""
         return httpx.Client(base_url=self.url, trust_env=False, timeout=20)
 
 
 @contextmanager
 def serve(directory: Path, nodes: Iterable[str], key: str, *command: str, **environment: str) -> Iterator[Server]:
-    """Runs ``python -m COMMAND`` in the folder; ``{port}`` in it stands for a free port."""
+    """Runs ``python -m COMMAND`` in the directory, replacing ``{port}`` with a free port."""
     port = _reserve_port()
     log = directory / f"log-{port}"
     settings = {
@@ -84,7 +81,7 @@ def serve_shop(directory: Path, cluster: Cluster) -> AbstractContextManager[Serv
 
 
 def _reserve_port() -> int:
-    """Leaves a port in TIME_WAIT. For a minute, only a server that names it gets it, and no node of another test."""
+    """Leaves a port in TIME_WAIT, so that for a minute the OS won't assign it to another test."""
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
         listener.accept()[0].close()
         return int(listener.getsockname()[1])

@@ -1,4 +1,4 @@
-"""A version of a framework that escapes the package's patch of its cache does not start."""
+"""Startup fails if a framework version bypasses the cache patch."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_startup_fails_if_flask_caching_bypasses_the_patch(monkeypatch: pytest.M
 def test_startup_fails_if_litestar_bypasses_the_patch(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run_lifespan(asgi.CurfewMiddleware(Litestar()))["type"] == "lifespan.startup.complete"
 
-    # A module that runs again gives a class that the package has not changed, as if the class had moved.
+    # Rerunning the module creates an unpatched class, as if the class had moved.
     moved = runpy.run_path(response_cache.__file__, run_name=response_cache.__name__)["ResponseCacheMiddleware"]
     monkeypatch.setattr(response_cache.ResponseCacheMiddleware, "__call__", moved.__call__)
     failure = run_lifespan(asgi.CurfewMiddleware(Litestar()))

@@ -1,4 +1,4 @@
-"""The cookie after a change of `domain`, and after an extension of its session. With a real node."""
+"""Cookie handling after `domain` changes or a session is extended."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAMES = [("shop.example", "__Host-session"), (None, "__Secure-session")]
 
 @pytest.fixture
 def start_shop(cluster: Cluster) -> Iterator[Callable[..., Post]]:
-    """Each shop stands for a process that has just started."""
+    """Each application simulates a newly started process."""
     started: list[Curfew] = []
 
     def start(domain: str | None = None) -> Post:
@@ -88,7 +88,7 @@ def test_cookie_is_updated_after_external_extension(cluster: Cluster, start_shop
         return session if session["expires_at"][-4:] != session["started_at"][-4:] else None
 
     session = wait_until("the extension has a millisecond of its own", extend)
-    # The change has the shop renew its JWT now.
+    # The change forces the application to renew its JWT.
     change = {"claims": {"role": "admin"}, "apply": "now", "confirm": "everywhere"}
     cluster.call("PATCH", f"/v1/sessions/{session['session_id']}", change)
     for process in (post, start_shop()):

@@ -1,4 +1,4 @@
-"""The page "your devices"."""
+"""The "Your devices" page."""
 
 from __future__ import annotations
 

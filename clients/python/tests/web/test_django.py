@@ -1,4 +1,4 @@
-"""Django's caches, test clients and REST framework, with the stand-in."""
+"""Django's caches, test clients, and REST framework, against the fake cluster."""
 
 # ruff: noqa: E402 - Django needs its settings before these imports.
 

@@ -1,4 +1,4 @@
-"""Each web application on the pages does what they say."""
+"""The example web applications behave as documented."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def start(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Server]]:
-    """Starts each program once, when a test first needs it."""
+    """Starts each example once, on first use."""
     directory = tmp_path_factory.mktemp("page")
     write_examples(directory)
     with ExitStack() as stack:
@@ -59,7 +59,7 @@ def test_logout_everywhere_logs_out_other_browsers(server: Server) -> None:
 
         rejection = wait_until("the phone is refused", lambda: None if (page := phone.get("/")).is_success else page)
         assert (rejection.status_code, rejection.json()["code"]) == (401, "session_revoked")
-        # A slow response deletes no cookie, because the browser may have a newer one by then.
+        # A slow response doesn't delete the cookie, because the browser may have a newer one.
         wait_until("the cookie is deleted", lambda: phone.get("/").status_code == 401 and not phone.cookies)
 
 

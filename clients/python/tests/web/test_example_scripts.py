@@ -1,4 +1,4 @@
-"""The programs of the pages that are no web applications."""
+"""The documented examples that aren't web applications."""
 
 from __future__ import annotations
 

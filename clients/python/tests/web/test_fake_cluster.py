@@ -1,4 +1,4 @@
-"""`curfew.testing`, with applications that live on from test to test."""
+"""`curfew.testing`, with applications that are reused across tests."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from curfew.testing.routes import Routes
 from curfew.testing.store import LEVELS
 
 with warnings.catch_warnings():
-    warnings.simplefilter("ignore")  # New versions prefer another HTTP client than the one of this package.
+    warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""`g.curfew` belongs to one request or event, however long the contexts of Flask live."""
+"""`g.curfew` is scoped to one request or event, even if a Flask context is reused."""
 
 from __future__ import annotations
 

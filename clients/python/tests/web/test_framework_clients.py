@@ -1,4 +1,4 @@
-"""The test clients of the frameworks stay logged in, as those who write tests expect."""
+"""Each framework's test client works against a real node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from curfew.fastapi import CurfewMiddleware, SyncSession, UserId
 from curfew.flask import Curfew
 
 with warnings.catch_warnings():
-    warnings.simplefilter("ignore")  # New versions prefer another HTTP client than the one of this package.
+    warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from fastapi.testclient import TestClient
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def test_fastapi_client_stays_logged_in(cluster: Cluster) -> None:
         return user_id
 
     for _ in range(2):
-        with TestClient(app) as client:  # Each has an event loop of its own.
+        with TestClient(app) as client:  # Each client runs a separate event loop.
             assert client.get("/").status_code == 401
             assert client.post("/login").is_success
             assert client.get("/").json() == "ada"
@@ -71,7 +71,7 @@ def test_guard_error_does_not_propagate_to_the_server(cluster: Cluster) -> None:
         return PlainTextResponse("paid")
 
     app = CurfewMiddleware(Starlette(routes=[Route("/", pay)]), nodes=cluster.urls, api_key=cluster.key)
-    with TestClient(app) as client:  # It raises what a server would log with a traceback.
+    with TestClient(app) as client:  # The client raises any error that a server would log.
         assert client.get("/").json()["code"] == "token_missing"
 
 

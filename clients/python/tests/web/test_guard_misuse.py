@@ -1,4 +1,4 @@
-"""A guard or a call that is written in the wrong way lets no request pass."""
+"""Misused guards and session calls fail closed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from curfew.django import login_required as django_login_required
 from curfew.flask import Curfew, login_required
 
 with warnings.catch_warnings():
-    warnings.simplefilter("ignore")  # New versions prefer another HTTP client than the one of this package.
+    warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def test_methods_stay_coroutine_functions(curfew: StandIn) -> None:
 
 
 def wrap(view: Any) -> Any:
-    """Any other decorator."""
+    """Simulates an unrelated decorator."""
     return functools.wraps(view)(lambda *args: view(*args))
 
 
@@ -296,7 +296,7 @@ def test_misplaced_dependency_denies_anonymous_requests(dependency: Any) -> None
     try:
         app = app_with_dependency(dependency)
     except Exception:
-        return  # FastAPI refuses it at the start.
+        return  # FastAPI rejects it at startup.
     client = TestClient(asgi.CurfewMiddleware(app), raise_server_exceptions=False)
     assert all(client.get(path).is_error for path in ("/", "/?app=x&unknown=x"))
 

@@ -1,4 +1,4 @@
-"""What the node does not check: JWTs in ``Authorization`` while the verifier is stale, and the audience of a login."""
+"""Credential validation with a stale verifier, a skewed clock, or the wrong audience."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Support staff who act as a user."""
+"""Impersonation by support staff."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several processes, and proxies in front of them."""
+"""Forking servers and reverse proxies."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ FORKING_SERVERS = {
 
 @pytest.fixture(scope="module")
 def https(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Path]]:
-    """A node with HTTPS, and a folder with its certificate and the programs of the pages."""
+    """An HTTPS node, and a directory with its certificate and the documented examples."""
     directory = tmp_path_factory.mktemp("https")
     write_examples(directory)
     chain, key = create_certificate(directory)
@@ -65,7 +65,7 @@ def test_each_forked_worker_subscribes_to_the_feed(https: tuple[Cluster, Path], 
         fresh: set[str] = set()
 
         def query_worker(_: int) -> list[str]:
-            # A connection that stays open stays with its worker, and one worker may have got them all.
+            # Disable keep-alive, because one worker could otherwise hold every connection.
             return browser.get("/worker", headers={"Connection": "close"}).text.split()
 
         def both_are_fresh() -> bool:
@@ -84,7 +84,7 @@ def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> N
     client = AsyncClient(
         nodes=cluster.urls[0].replace("http:", "https:"), api_key=cluster.key, ca=(directory / "cert.pem").read_text()
     )
-    revoke = async_to_sync(client.revoke)  # It makes an event loop for each call, as Django does.
+    revoke = async_to_sync(client.revoke)  # Creates an event loop for each call, as Django does.
     revoke(user_id="nobody")
     gc.collect()
     before = len(os.listdir("/dev/fd"))

@@ -1,4 +1,4 @@
-"""A logout at the login provider ends the session that has its ID token."""
+"""A logout at the identity provider revokes the session linked to its ID token."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a user sees of his session, in a FastAPI application on one node."""
+"""JWT caching and renewal in a FastAPI application."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""WebSockets and long responses end with their session."""
+"""WebSockets and streaming responses close when their session ends."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_no_warning_if_server_can_reset_connections(cluster: Cluster, tmp_path: 
 
 @pytest.mark.parametrize("server", ["hypercorn", "gunicorn --no-control-socket"])
 def test_unix_socket_logs_one_truncation_warning(cluster: Cluster, tmp_path: Path, server: str) -> None:
-    with tempfile.TemporaryDirectory() as short_directory:  # The path of a socket has at most 107 bytes.
+    with tempfile.TemporaryDirectory() as short_directory:  # Unix socket paths are limited to 107 bytes.
         command = (*server.split(), "--bind=127.0.0.1:{port}", f"--bind=unix:{short_directory}/s", app_for(server))
         with serve(tmp_path, cluster.urls, cluster.key, *command, PYTHONPATH=str(APPS)) as shop:
             assert TRUNCATION_WARNING not in shop.log()

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 fake_cluster: Routes | None = None
-"""While :mod:`curfew.testing` sets it, it gets all requests to nodes, and feeds all verifiers."""
+"""Set by :mod:`curfew.testing`. While it is set, clients and verifiers use it instead of the nodes."""
 
 
 class PerProcess(Generic[T]):
@@ -29,7 +29,6 @@ class PerProcess(Generic[T]):
         self._values: dict[object, T] = {}
 
     def get(self) -> T:
-        """The value of this process."""
         key = fake_cluster or os.getpid()
         value = self._values.get(key)
         if value is None:
@@ -39,11 +38,11 @@ class PerProcess(Generic[T]):
         return value
 
     def take(self) -> T | None:
-        """Removes the value of this process. The next :meth:`get` makes a new one."""
+        """Removes and returns this process's value. The next :meth:`get` creates a new one."""
         return self._values.pop(os.getpid(), None)
 
     def values(self) -> list[T]:
-        """The values that exist, also that of the parent process."""
+        """Returns all existing values, including any inherited from the parent process."""
         return list(self._values.values())
 
 
@@ -65,10 +64,10 @@ def is_uwsgi_master() -> bool:
 
 
 def can_run_threads() -> bool:
-    """Without its option, uWSGI lets no other thread run between two requests."""
+    """Without ``--enable-threads``, uWSGI doesn't run background threads between requests."""
     return _uwsgi() is None or bool(getattr(_uwsgi(), "has_threads", False))
 
 
 def may_start_threads_at_fork() -> bool:
-    """These servers set up a worker only after the hooks of the fork; gevent and eventlet replace threads and TLS."""
+    """uWSGI, gevent, and eventlet workers are set up after the fork hooks run. The last two patch threads and TLS."""
     return _uwsgi() is None and sys.modules.keys().isdisjoint({"gevent", "eventlet"})

@@ -11,15 +11,15 @@ import threading
 import time
 
 WAIT_SECONDS_MAX = 2.0
-"""The longest that one side waits for the other."""
+"""The longest that a fork waits for OpenSSL, or vice versa."""
 
-# Ids of the system's threads; all greenlets of a thread share one. There is no lock, because a fork could copy it.
+# Native thread IDs, which greenlets share. There is no lock, because a fork could copy it while it is held.
 _in_openssl: list[int] = []
 _forking: list[int] = []
 
 
 def enter_openssl() -> None:
-    """Waits while another thread forks. Then forks wait for :func:`leave_openssl`."""
+    """Waits for any fork in progress, then blocks forks until :func:`leave_openssl`."""
     thread_id = threading.get_native_id()
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     _in_openssl.append(thread_id)

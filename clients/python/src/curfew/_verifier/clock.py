@@ -11,31 +11,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 JUMP_US = 95_000
-"""How much further than the boot clock the wall clock may advance between two readings. More is a jump.
+"""The wall clock has jumped if it gains more than this on the boot clock between two readings.
 
-A step back by more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+A backward step is also a jump if the wall clock was ahead of cluster time, because the correction may hide a pause.
 """
 OFFSET_TOLERANCE_US = 5_000
-"""How much the difference between the clocks may change without being stored. ``JUMP_US`` allows for it."""
+"""Smaller changes in the offset between the clocks are ignored. ``JUMP_US`` allows for this."""
 READ_GAP_MAX_US = 1_000
-"""How far apart the two clocks may be read. More means that the thread was suspended between them."""
+"""A longer gap between reading the two clocks means that the thread was suspended."""
 READ_ATTEMPTS = 4
 
 
 class Reading(NamedTuple):
-    """What both clocks showed at one moment."""
+    """A simultaneous reading of both clocks."""
 
     boot_us: int
-    """Microseconds on a clock that never jumps and counts the time in which the machine sleeps."""
+    """Monotonic time, including time that the machine spent suspended."""
     wall_ms: int
-    """The wall clock, milliseconds since the epoch."""
+    """Unix time."""
     jumps: int
-    """How many jumps of the wall clock have been seen. Freshness from before a jump is void."""
+    """The number of wall clock jumps so far. A jump invalidates earlier leases."""
 
 
 def _boot_clock() -> Callable[[], int]:
     """The clock of :attr:`Reading.boot_us`, in nanoseconds."""
-    # On macOS, CLOCK_MONOTONIC counts the time of sleep, and time.monotonic_ns() does not. Windows has only the latter.
+    # On macOS, CLOCK_MONOTONIC includes sleep, but time.monotonic_ns() does not. Windows has only the latter.
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic_ns if clock is None else partial(time.clock_gettime_ns, clock)
 
@@ -56,16 +56,15 @@ class Clocks:
         """Cluster time minus the boot clock. Until a node reports a time, every wall clock counts as ahead of it."""
 
     def read(self) -> Reading:
-        """What the clocks show now."""
         boot_us = self.boot_ns() // 1000
         wall_ms = self.wall_ns() // 1_000_000
-        # Before the first reading, the difference is not a number, and no comparison with it is true.
+        # The offset is NaN before the first reading, so this comparison fails.
         if -OFFSET_TOLERANCE_US <= wall_ms * 1000 - boot_us - self._wall_offset_us <= OFFSET_TOLERANCE_US:
             return Reading(boot_us, wall_ms, self._jumps)
         return self._read_and_detect_jump()
 
     def _read_and_detect_jump(self) -> Reading:
-        """After a jump, or because the thread was suspended between the two readings."""
+        """The slow path, taken after a jump or if the thread was suspended between reading the two clocks."""
         with self._lock:
             previous_boot_us = self.boot_ns() // 1000
             for _ in range(READ_ATTEMPTS):
@@ -75,7 +74,7 @@ class Clocks:
                     break
                 previous_boot_us = boot_us
             offset_us = wall_ms * 1000 - boot_us
-            # Count the jump before the new difference is visible: other threads do not take the lock.
+            # Count the jump before publishing the new offset, because the fast path takes no lock.
             step_us = offset_us - self._wall_offset_us
             was_ahead = self._wall_offset_us - self.cluster_offset_us > JUMP_US
             if step_us > JUMP_US or (was_ahead and -step_us > JUMP_US):

@@ -22,31 +22,31 @@ if TYPE_CHECKING:
     from .clock import Clocks, Reading
 
 JWT_CACHE_MAX = 8_192
-"""How many verified JWTs are remembered, at about 3 KiB each."""
+"""Each cached JWT uses about 3 KiB."""
 MESSAGE_DELAY_MAX_MS = 60_000
-"""How far a reported time may be behind the earlier ones because its message was late."""
+"""A reported time that lags by up to this much is attributed to a delayed message."""
 NODE_RETENTION_MARGIN_MS = 10_000
-"""Nodes keep a revocation for this much longer than its JWTs live. Cluster time may go back by as much."""
+"""Nodes retain a revocation this long after its JWTs expire, so cluster time can safely go back this far."""
 UNKNOWN_KEY_COOLDOWN_US = 30_000_000
-"""After an unknown key has caused a fetch, other unknown keys cause none for this long."""
+"""The minimum interval between fetches triggered by unknown keys."""
 RETRY_SOON_SECONDS = 1.0
 RETRY_LATER_SECONDS = 5.0
 LONG_OUTAGE_US = 10_000_000
 
 
 class ClusterTime(NamedTuple):
-    """The time that a node reported, and our boot clock at its receipt."""
+    """A time that a node reported, and the local boot clock time when it arrived."""
 
     now_ms: int
     boot_us: int
 
     def lower_bound_ms(self, boot_us: int) -> int:
-        """The least that cluster time can be now: our clock may run fast."""
+        """Returns the earliest possible cluster time, allowing for a fast local clock."""
         return self.now_ms + (boot_us - self.boot_us) * 999 // 1_000_000
 
 
 class CachedJwt:
-    """A verified JWT, and what it was found to be."""
+    """A verified JWT, with the key set and revocation store version that it was last checked against."""
 
     __slots__ = ("claims", "keys", "version")
 
@@ -57,8 +57,6 @@ class CachedJwt:
 
 
 class Core:
-    """What a verifier knows, and its verdicts."""
-
     def __init__(
         self,
         issuer: str | None,
@@ -75,9 +73,8 @@ class Core:
         self.keys = Keys({})
         self.revocations = Revocations()
         self.key_fetches_requested = 1
-        """How often there was a reason to fetch the keys."""
         self.key_changes = 0
-        """How often the keys of the cluster have changed. A response to an earlier request may have the old ones."""
+        """Counts key changes, to detect a key set response that may predate one."""
         self._key_fetches_completed = 0
         self._clocks = clocks
         self._time = ClusterTime(0, 0)
@@ -87,16 +84,15 @@ class Core:
         self._previous_jwt_cache: dict[str, CachedJwt] = {}
 
     def is_fresh(self, now: Reading) -> bool:
-        """Whether the verifier may accept JWTs at this reading."""
         jumps, until_us, _, _ = self.lease
         return now.boot_us < until_us and now.jumps == jumps
 
     def now_ms(self, now: Reading) -> int:
-        """The time by which JWTs are judged: the later of wall clock and cluster time."""
+        """Returns the time used to validate JWTs: the later of the wall clock and cluster time."""
         return max(now.wall_ms, self._time.lower_bound_ms(now.boot_us))
 
     def verify(self, jwt: str, now: Reading) -> VerifiedSession:
-        """Returns the session that a JWT names, or raises :class:`~curfew.Refused`."""
+        """Returns the JWT's session, or raises :class:`~curfew.Refused`."""
         boot_us, wall_ms, jumps = now
         revocations = self.revocations
         time = self._time
@@ -126,7 +122,7 @@ class Core:
         return VerifiedSession(claims.user_id, claims.session_id, claims.all, claims.kid)
 
     def revocation_code(self, claims: Claims) -> str | None:
-        """Why the session of an accepted JWT has ended, or ``None``. A change of the session does not count."""
+        """Returns the error code if an accepted JWT has since been revoked. Session changes are ignored."""
         code = self.revocations.code(claims)
         return None if code == "session_changed" else code
 
@@ -167,7 +163,7 @@ class Core:
         return _rejection("token_invalid", "the JWT is not valid yet, or its key was withdrawn")
 
     def _unknown_signer_error(self, now: Reading, message: str) -> Refused:
-        """A key or an issuer is unknown: stale while a fetch may still bring it, invalid after that."""
+        """Reports an unknown key or issuer as stale while a fetch is pending, and as invalid afterward."""
         if now.boot_us - self._unknown_key_at_us >= UNKNOWN_KEY_COOLDOWN_US:
             self._unknown_key_at_us = now.boot_us
             self.key_fetches_requested += 1
@@ -186,43 +182,40 @@ class Core:
 
     @property
     def keys_due(self) -> bool:
-        """Whether the keys must be fetched."""
         return self.key_fetches_requested > self._key_fetches_completed
 
     def set_keys(self, jwks: bytes, requested: int) -> None:
-        """Stores a key set; ``wanted`` is what ``keys_wanted`` was when the request left.
+        """Stores a key set, or raises :class:`KeysError`.
 
-        Raises:
-            KeysError: The key set must be refused.
+        ``requested`` is the value of ``key_fetches_requested`` when the request was sent.
         """
         if jwks != self.keys.source:
             self.keys = Keys.read(jwks)
         self._key_fetches_completed = max(requested, self._key_fetches_completed)
 
     def set_issuer(self, issuer: str) -> None:
-        """Stores what a node says. While the cluster changes its issuer, the JWTs of the earlier one are valid."""
+        """Stores the issuer that a node reported. The previous issuer stays valid, to allow for a migration."""
         if self.discovers_issuer and issuer not in self.issuers[:1]:
             self.issuers = (issuer, *self.issuers[:1])
 
     def keys_changed(self) -> None:
-        """The keys of the cluster have changed, so they must be fetched."""
         self.key_changes += 1
         self.key_fetches_requested += 1
 
     def set_time(self, now_ms: int, boot_us: int) -> None:
-        """Stores the cluster time that a node reported. Call this before the lease of the same message counts."""
+        """Stores the cluster time that a node reported. Call this before applying the same message's lease."""
         behind_ms = self._time.lower_bound_ms(boot_us) - now_ms
         reset_allowed, self._time_reset_allowed = self._time_reset_allowed, False
         if 0 <= behind_ms <= MESSAGE_DELAY_MAX_MS and not reset_allowed:
             return
         if behind_ms > NODE_RETENTION_MARGIN_MS:
-            # JWTs that had expired are valid again, and their revocations may be deleted.
+            # Expired JWTs are valid again, but their revocations may already have been deleted.
             self.lease = NO_LEASE
         self._time = ClusterTime(now_ms, boot_us)
         self._clocks.cluster_offset_us = now_ms * 1000 - boot_us
 
     def allow_time_reset(self) -> None:
-        """Cluster time may have been set back: the next reported time counts, whatever it is."""
+        """Accepts the next reported time unconditionally, because cluster time may have been set back."""
         self._time_reset_allowed = True
 
     def renew(self, lease: Lease, now: Reading) -> None:
@@ -231,19 +224,18 @@ class Core:
         self.sweep(now)
 
     def sweep(self, now: Reading) -> bool:
-        """Deletes some of the revocations that need not be kept any more. Returns whether there were any."""
+        """Deletes a batch of expired revocations. Returns whether there were any."""
         return self.revocations.sweep(now.boot_us, self._expired_before_us(now), self.keys.kids)
 
     def retained_count(self, now: Reading) -> int:
-        """How many revocations must be kept at this reading."""
         return self.revocations.count(self._expired_before_us(now))
 
     def _expired_before_us(self, now: Reading) -> int:
-        """A revocation that ended before this moment need not be kept: our leeway and staleness have passed too."""
+        """Revocations that expired before this time can be deleted, even allowing for leeway and staleness."""
         return now.boot_us - (self.leeway_ms + self.lease.max_staleness_ms) * 1000
 
     def clear(self) -> None:
-        """Deletes everything, because it belongs to another cluster."""
+        """Discards the lease, cluster time, revocations, and keys."""
         self.lease = NO_LEASE
         self._time = ClusterTime(0, 0)
         self._time_reset_allowed = False

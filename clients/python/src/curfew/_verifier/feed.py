@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..settings import Settings
 
 SCOPES = "session, user, all, key, change"
-"""The scopes of revocations that this release knows."""
+"""The revocation scopes that this release supports."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
 NO_RESPONSE_YET = "no node has responded yet"
@@ -31,7 +31,7 @@ log = logging.getLogger("curfew")
 
 
 class StatusError(Exception):
-    """A node has refused a request."""
+    """A node responded with a status other than 200."""
 
     def __init__(self, status: int) -> None:
         super().__init__(f"it responded with status {status}")
@@ -39,19 +39,17 @@ class StatusError(Exception):
 
 
 class Feed:
-    """The state of a verifier, and how to ask a node for more."""
-
     def __init__(self, settings: Settings, clocks: Clocks) -> None:
         self.clocks = clocks
         self.core = Core(settings.issuer, settings.audience, settings.leeway_seconds, clocks, settings.other_issuers)
         self.watches = Watches(self.core)
         self.tracker = Tracker(self.core, self.watches)
         self.lock = threading.Lock()
-        """Held while the core or the tracker change. Verifications do not take it."""
+        """Guards updates to the core and the tracker. Verification doesn't take it."""
         self.changed = threading.Condition()
-        """Notified when the verifier may have become fresh, or has learned why it cannot."""
+        """Notified when the verifier may have become fresh or has a new error to report."""
         self.requests_due = threading.Event()
-        """Set when an acknowledgement, the keys or the list may be due."""
+        """Set when an acknowledgement or a key fetch may be due."""
         self.should_stop = False
         self.threads: list[threading.Thread] = []
         self._pid = os.getpid()
@@ -59,7 +57,7 @@ class Feed:
         """The node that the verifier follows."""
         self.last_error = NO_RESPONSE_YET
         self.key_rejection_status: int | None = None
-        """With which status all nodes have refused the API key."""
+        """The HTTP status, if every node has rejected the API key."""
         self._headers = {
             "Authorization": f"Bearer {settings.api_key}",
             "Cache-Control": "no-cache",
@@ -69,17 +67,15 @@ class Feed:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the threads must end. The threads of gevent survive a fork, and must not go on in the child."""
+        """Whether the threads must stop. gevent's threads survive a fork, but must not continue in the child."""
         return self.should_stop or self._pid != os.getpid()
 
     def start_thread(self, name: str, run: Callable[[], None]) -> None:
-        """Starts a thread that does not keep the process alive."""
 
         def run_and_park_if_forked() -> None:
             run()
-            if (
-                self._pid != os.getpid()
-            ):  # Python has forgotten this thread of gevent, and would log its end as an error.
+            if self._pid != os.getpid():
+                # Python no longer tracks this gevent thread and would log its exit as an error.
                 threading.Event().wait()
 
         thread = threading.Thread(target=run_and_park_if_forked, name=name, daemon=True)
@@ -88,7 +84,7 @@ class Feed:
             self.threads = [*(other for other in self.threads if other.is_alive()), thread]
 
     def sender(self) -> Sender:
-        """Connections for one thread."""
+        """Creates a connection pool for one thread."""
         return Sender(self._context.get)
 
     def is_ready(self) -> bool:
@@ -96,7 +92,7 @@ class Feed:
         return self.core.is_fresh(self.clocks.read()) and len(self.core.keys) > 0 and bool(self.core.issuers)
 
     def close(self) -> None:
-        """Ends the threads soon, and voids the lease."""
+        """Signals the threads to stop and invalidates the lease."""
         self.should_stop = True
         self.requests_due.set()
         with self.lock:
@@ -106,12 +102,12 @@ class Feed:
         self.notify()
 
     def notify(self) -> None:
-        """Wakes those who wait until the verifier is fresh."""
+        """Wakes the threads that are waiting for the verifier to become ready."""
         with self.changed:
             self.changed.notify_all()
 
     def run_watch_callbacks(self) -> None:
-        """Calls what waits for the end of a session. No lock may be held."""
+        """Runs the callbacks of ended watches. The caller must not hold a lock."""
         for callback, code in self.watches.take_ended():
             try:
                 callback(code)
@@ -119,24 +115,23 @@ class Feed:
                 log.exception("a watch callback failed")
 
     def new_nonce(self) -> str:
-        """A new nonce, for a request that leaves now."""
+        """Creates and registers a nonce for a request that is about to be sent."""
         nonce = secrets.token_urlsafe(16)
         with self.lock:
             self.tracker.register_nonce(nonce, self.clocks.read())
         return nonce
 
     def get(self, node: str, path: str, timeout: float, **query: str | None) -> Request:
-        """A request with the API key. Parameters that are ``None`` are left out."""
+        """Builds an authenticated request, omitting parameters that are ``None``."""
         parameters = urlencode({name: value for name, value in query.items() if value is not None})
         return Request("GET", f"{node}{path}?{parameters}", self._headers, timeout=timeout)
 
     def post(self, node: str, path: str, timeout: float, body: dict[str, Any]) -> Request:
-        """A request with the API key and a body."""
         headers = {**self._headers, "Content-Type": "application/json"}
         return Request("POST", f"{node}{path}", headers, json.dumps(body).encode(), timeout)
 
     def read_list(self, sender: Sender, node: str, timeout: float) -> None:
-        """Reads all pages of the list of revocations."""
+        """Fetches every page of the revocation list."""
         with self.lock:
             self.tracker.begin_list(self.clocks.read())
         for _ in range(PAGES_MAX):
@@ -151,7 +146,6 @@ class Feed:
 
 
 def require_ok(response: Response) -> Response:
-    """The response, if its status is 200."""
     if response.status != 200:
         raise StatusError(response.status)
     return response

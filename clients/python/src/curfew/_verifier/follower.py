@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     import httpx
 
 HEARTBEAT_MS = 250
-"""What a node promises by default."""
+"""The default heartbeat interval of a node."""
 SILENCE_MAX_SECONDS = 30.0
-"""How much longer than its patience the verifier keeps a silent stream while no node is better."""
+"""How long a silent stream stays open beyond its idle timeout if there is no better node."""
 RENEWAL_TIMEOUT_MAX_SECONDS = 8.0
 FULL_PAUSE_SECONDS = 10.0
 
 
 class BetterNodeError(Exception):
-    """The stream was silent or did not keep the verifier fresh, and a node is better."""
+    """The stream is silent or lagging, and the probe found a better node."""
 
     def __init__(self, node: str, *, is_behind: bool) -> None:
         super().__init__("it is not up to date" if is_behind else "it stopped sending events")
@@ -34,23 +34,21 @@ class BetterNodeError(Exception):
 
 
 class ResyncError(Exception):
-    """The stream has a gap, so the list must be read, and the stream opened again after it."""
+    """The stream has a gap, so the verifier must reload the list and reconnect."""
 
 
 class Follower:
-    """Follows the feed until the verifier is closed."""
-
     def __init__(self, feed: Feed, nodes: Nodes) -> None:
         self._feed = feed
         self._nodes = nodes
         self._sender = feed.sender()
         self._heartbeat_ms = HEARTBEAT_MS
         self._stale_node_count = 0
-        """How many nodes were left because their heartbeats renewed nothing."""
+        """The number of consecutive nodes dropped because their heartbeats didn't renew the lease."""
         self.response: httpx.Response | None = None
 
     def run(self) -> None:
-        """Never returns before the verifier is closed."""
+        """Follows the feed until the verifier is closed."""
         feed = self._feed
         nodes = self._nodes
         while not feed.is_closed:
@@ -67,7 +65,7 @@ class Follower:
                 reason = str(error)
                 self._stale_node_count += is_behind
             except ResyncError:
-                # The next node may still be of the old cluster, and would lead the verifier back there.
+                # Stay on this node, because the next one may still belong to the old cluster.
                 better_node = node
                 reason = "the stream has a gap"
             except StatusError as error:
@@ -89,7 +87,6 @@ class Follower:
         feed.requests_due.set()
 
     def interrupt(self) -> None:
-        """Ends the stream at once."""
         _interrupt(self.response)
 
     def abandon(self) -> None:
@@ -116,12 +113,12 @@ class Follower:
             )
         else:
             log.info("disconnected from %s: %s", node, reason)
-        # Only now may `ready` raise, so that the log has the reason by then.
+        # Set this last, so that the reason is logged before `ready` raises.
         feed.key_rejection_status = unanimous_status
         feed.notify()
 
     def _follow(self, node: str) -> None:
-        """Reads the list if necessary, then the stream to its end."""
+        """Loads the revocation list if necessary, then reads the stream until it ends."""
         feed = self._feed
         tracker = self._feed.tracker
         idle_timeout = idle_timeout_seconds(self._heartbeat_ms) * 2 ** min(
@@ -195,7 +192,7 @@ class Follower:
         feed.notify()
 
     def _is_behind(self, renewed_us: int, idle_timeout: float) -> bool:
-        """Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid."""
+        """Whether heartbeats have stopped renewing the lease, or the node is lagging. The lease may still be valid."""
         now_us = self._feed.clocks.read().boot_us
         lease = self._feed.core.lease
         renewal_timeout = max(

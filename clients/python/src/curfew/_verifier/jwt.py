@@ -23,15 +23,15 @@ _CANONICAL_THIRD_CHARS = frozenset("AEIMQUYcgkosw048")
 
 
 class InvalidJwtError(ValueError):
-    """The JWT breaks a rule. The message says which, and never repeats the JWT."""
+    """The JWT is invalid. The message gives the reason and never includes the JWT."""
 
 
 class IssuerError(InvalidJwtError):
-    """The cluster has signed the JWT, but for another issuer."""
+    """The signature is valid, but the issuer is not accepted."""
 
 
 class ParsedJwt(NamedTuple):
-    """The parts of a JWT. Nothing of it is checked but the form."""
+    """The segments of a well-formed but unverified JWT."""
 
     header: str
     payload: str
@@ -39,7 +39,7 @@ class ParsedJwt(NamedTuple):
 
 
 class Claims(NamedTuple):
-    """The checked claims of a JWT that the cluster has signed."""
+    """The validated claims of a JWT."""
 
     all: dict[str, Any]
     user_id: str
@@ -48,14 +48,13 @@ class Claims(NamedTuple):
     change: int
     kid: str
     not_before_ms: int
-    """It is valid from this time on, the leeway included."""
+    """The start of the validity period, including leeway."""
     not_after_ms: int
-    """It has expired at this time, the leeway included."""
+    """The exclusive end of the validity period, including leeway."""
 
 
 def parse(jwt: str) -> ParsedJwt:
-    """The three parts."""
-    # An absent header is `None` in a service that does not check its types.
+    # Untyped callers may pass `None` for a missing header.
     match = _JWT_PATTERN.fullmatch(jwt) if isinstance(jwt, str) and len(jwt) <= JWT_MAX else None
     if match is None:
         raise InvalidJwtError("it does not have the form of a JWT")
@@ -66,7 +65,7 @@ def parse(jwt: str) -> ParsedJwt:
 
 
 def is_canonical(text: str) -> bool:
-    """Whether these characters of base64url end with a whole byte, and their unused bits are zero."""
+    """Whether a base64url string encodes whole bytes and its unused bits are zero."""
     remainder = len(text) % 4
     return remainder == 0 or (
         remainder > 1 and text[-1] in (_CANONICAL_SECOND_CHARS if remainder == 2 else _CANONICAL_THIRD_CHARS)
@@ -74,12 +73,12 @@ def is_canonical(text: str) -> bool:
 
 
 def decode(text: str) -> bytes:
-    """The bytes of base64url whose form is checked."""
+    """Decodes base64url that has already been validated."""
     return binascii.a2b_base64(text.replace("-", "+").replace("_", "/") + "==")
 
 
 def read_header(text: str) -> tuple[str, str]:
-    """The ``kid`` and the ``alg`` of a header."""
+    """Validates a header and returns its ``kid`` and ``alg``."""
     try:
         header = read_object(decode(text), HEADER_DEPTH_MAX)
     except NotStrictError:
@@ -97,7 +96,7 @@ def read_header(text: str) -> tuple[str, str]:
 
 
 def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, leeway_ms: int) -> Claims:
-    """The claims of a payload whose signature is right. Whether they are valid now, the caller decides."""
+    """Validates a payload's claims. The caller checks the signature and the validity period."""
     try:
         claims = read_object(decode(text), PAYLOAD_DEPTH_MAX)
     except NotStrictError:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     VerifySignature = Callable[[bytes, bytes], object]
-    """Raises if this signature is not that of this message."""
+    """Takes a signature and a message, and raises if they don't match."""
 
 JWKS_MAX_BYTES = 256 * 1024
 JWKS_DEPTH_MAX = 6
@@ -32,19 +32,17 @@ _ECDSA = ec.ECDSA(SHA256())
 
 
 class KeysError(ValueError):
-    """A key set must be refused as a whole. The message says why."""
+    """The entire key set is rejected."""
 
 
 class Key:
-    """A public key with its algorithm."""
-
     def __init__(self, alg: str, check: VerifySignature) -> None:
         self.alg = alg
         self.check = check
 
 
 class Keys:
-    """A key set. It does not change."""
+    """An immutable key set."""
 
     def __init__(self, keys: dict[str, Key], source: bytes | None = None) -> None:
         self.source = source
@@ -54,7 +52,7 @@ class Keys:
 
     @classmethod
     def read(cls, jwks: bytes) -> Keys:
-        """Reads a JWKS. Keys with a type or an algorithm that this release does not know are left out."""
+        """Parses a JWKS, skipping keys with an unsupported type or algorithm."""
         if len(jwks) > JWKS_MAX_BYTES:
             raise KeysError(f"it is longer than {JWKS_MAX_BYTES} bytes")
         try:
@@ -78,7 +76,7 @@ class Keys:
         return len(self._keys)
 
     def header(self, text: str) -> tuple[str, str]:
-        """The ``kid`` and the ``alg`` of a header. Those of signed JWTs are remembered."""
+        """Returns a header's ``kid`` and ``alg``. Only headers of correctly signed JWTs are cached."""
         return self._header_cache.get(text) or read_header(text)
 
     def check(self, jwt: ParsedJwt, kid: str, alg: str) -> None:
@@ -172,7 +170,7 @@ _SAMPLE_JWK = {
     "n": "_" * 344,
     "e": "AQAB",
 }
-"""What each algorithm can read as a key: the generator of P-256, and an odd number of 2064 bits."""
+"""Parameters that every algorithm accepts: the P-256 generator and an odd 2064-bit modulus."""
 
 
 @functools.cache
@@ -183,5 +181,5 @@ def preload_key_parsers() -> None:
     wait for those locks forever.
     """
     for _, _, read in _ALGORITHMS.values():
-        with contextlib.suppress(UnsupportedAlgorithm):  # `_read_key` reports that, if the cluster has such a key.
+        with contextlib.suppress(UnsupportedAlgorithm):  # `_read_key` reports this if the cluster has such a key.
             read(_SAMPLE_JWK)

@@ -12,19 +12,19 @@ from .clock import Reading
 from .messages import FreshnessFields
 
 DRIFT_US_PER_MS = 1
-"""How far two clocks may drift apart: each is right within 500 ppm."""
+"""The maximum drift between two clocks that are each accurate to 500 ppm."""
 ANCHOR_TTL_US = 120_000_000
 ANCHORS_MAX = 16
 
 
 class Lease(NamedTuple):
-    """The right to accept JWTs until a moment. Of two leases, the greater one counts."""
+    """Permission to accept JWTs until a deadline. Leases compare as tuples, and the greater one wins."""
 
     jumps: int
-    """A jump of the wall clock since then voids the lease."""
+    """The wall clock jump count when the lease was granted. Another jump invalidates it."""
     until_us: int
     as_of_us: int
-    """The verifier knows every revocation that was acknowledged before this moment of its boot clock."""
+    """The verifier has every revocation that was acknowledged before this boot clock time."""
     max_staleness_ms: int
 
 
@@ -32,18 +32,18 @@ NO_LEASE = Lease(0, 0, 0, 0)
 
 
 class Anchor(NamedTuple):
-    """A moment that ties the boot clock of a node to ours."""
+    """A pair of readings that relates a node's boot clock to the local one."""
 
     sent_at: Reading
     boot: str
     t_ms: int
 
     def is_usable(self, now: Reading) -> bool:
-        """Whether it is young enough, and from after the last jump of the wall clock."""
+        """Whether the anchor is unexpired and newer than the last wall clock jump."""
         return self.sent_at.jumps == now.jumps and now.boot_us - self.sent_at.boot_us <= ANCHOR_TTL_US
 
     def as_of_us(self, freshness: FreshnessFields) -> int:
-        """Up to which moment of our clock the node knew everything when it sent this heartbeat."""
+        """Returns the local time up to which the node had every revocation when it sent this heartbeat."""
         since_ms = freshness.t_ms - freshness.staleness_ms - self.t_ms
         return self.sent_at.boot_us + since_ms * 1000 - abs(since_ms) * DRIFT_US_PER_MS
 
@@ -55,9 +55,9 @@ class Anchors:
         self._anchors: list[Anchor] = []
 
     def add(self, anchor: Anchor) -> None:
-        """Stores an anchor. If there are too many, the one goes whose neighbours lie closest together.
+        """Stores an anchor. At capacity, evicts the one whose neighbors are closest together.
 
-        The oldest always stays: if a proxy delays a stream, its heartbeats need an old anchor.
+        The oldest is never evicted, because heartbeats delayed by a proxy need an old anchor.
         """
         anchors = [other for other in self._anchors if other.is_usable(anchor.sent_at)]
         if len(anchors) >= ANCHORS_MAX:

@@ -20,12 +20,12 @@ _MILLISECOND = timedelta(milliseconds=1)
 
 
 class FeedError(CurfewError):
-    """A message cannot be used. What came before still counts."""
+    """A message is invalid. Earlier messages remain in effect."""
 
 
 @dataclass(frozen=True)
 class Position:
-    """A place in the log of a cluster."""
+    """A position in a cluster's log."""
 
     cluster: str
     index: int
@@ -35,7 +35,6 @@ class Position:
 
     @classmethod
     def read(cls, text: object) -> Position:
-        """Reads ``<cluster>.<index>``."""
         match = _POSITION.fullmatch(text) if isinstance(text, str) else None
         if match is None or int(match[2]) > INTEGER_MAX:
             raise FeedError("a position must be <cluster>.<index>")
@@ -56,16 +55,13 @@ class FreshnessFields:
 
 
 class Revocation(NamedTuple):
-    """What a revocation ends, and for how long it must be kept."""
-
     scope: str
     """``session``, ``user``, ``all``, ``key`` or ``change``."""
     name: str
-    """The session, the user or the key; empty for ``all``."""
+    """The session, user, or key ID. Empty for ``all``."""
     below: int
-    """It ends what has a lower ``rev``, or for ``change`` a lower ``curfew_change``."""
+    """Revokes JWTs with a lower ``rev`` or, for ``change``, a lower ``curfew_change``."""
     exempt_session: str | None
-    """The session that is exempt from the revocation."""
     retention_ms: int
 
 
@@ -79,23 +75,18 @@ class Message:
             raise FeedError("a message from a node is not one unambiguous JSON object") from None
 
     def integer(self, name: str) -> int:
-        """A whole number from 0 to 2^53."""
         return _integer(self.fields, name)
 
     def text(self, name: str) -> str:
-        """A string."""
         return _text(self.fields, name)
 
     def optional_text(self, name: str) -> str | None:
-        """A string, or ``None`` if the field is absent or null."""
         return None if self.fields.get(name) is None else _text(self.fields, name)
 
     def position(self) -> Position:
-        """The ``position`` field."""
         return Position.read(self.fields.get("position"))
 
     def freshness_fields(self) -> FreshnessFields:
-        """What the node reports about itself."""
         fresh = self.fields.get("fresh")
         if not isinstance(fresh, bool):
             raise FeedError("`fresh` must be true or false")
@@ -110,7 +101,6 @@ class Message:
         )
 
     def revocations(self) -> list[Revocation]:
-        """The ``revocations`` field."""
         revocations = self.fields.get("revocations")
         if not isinstance(revocations, list) or not all(isinstance(entry, dict) for entry in revocations):
             raise FeedError("`revocations` must be a list of objects")
@@ -118,7 +108,7 @@ class Message:
 
 
 def read_time(text: object) -> int:
-    """Milliseconds since the epoch of a time in UTC."""
+    """Parses a UTC timestamp into Unix milliseconds."""
     match = _TIME.fullmatch(text) if isinstance(text, str) else None
     if match is None:
         raise FeedError("a time must have the form 2026-01-01T10:00:00.000Z")
@@ -156,7 +146,7 @@ def _parse_revocation(fields: dict[str, Any]) -> Revocation:
 
 def _integer(fields: dict[str, Any], name: str) -> int:
     value = fields.get(name)
-    if type(value) is not int or not 0 <= value <= INTEGER_MAX:  # a bool is an int too
+    if type(value) is not int or not 0 <= value <= INTEGER_MAX:  # `isinstance` would accept a bool.
         raise FeedError(f"`{name}` must be a whole number from 0 to 2^53")
     return value
 

@@ -19,13 +19,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 PAUSE_MIN_SECONDS = 0.05
-"""The pause before the nodes are asked. It doubles with every round in which no node was better."""
+"""The delay before probing. It doubles after each round that finds no better node."""
 PAUSE_MAX_SECONDS = 4.0
 TIMEOUT_MIN_SECONDS = 0.5
-"""How long a node may take to respond. It doubles with every round without a lease."""
+"""The probe timeout. It doubles after each round without a lease."""
 TIMEOUT_MAX_SECONDS = 4.0
 WAKEUP_DELAY_MAX_SECONDS = 0.1
-"""How late a wait may end in a process that has enough processor time."""
+"""A longer wakeup delay means that this process is starved of CPU."""
 MARGIN_SECONDS = 0.25
 """How far ahead of the verifier a node must be to count as better, and how long the stream then has to recover.
 
@@ -38,15 +38,15 @@ class StreamHealth:
     """The state of one open stream, shared by the follower and the node probe."""
 
     nodes: list[str]
-    """All nodes. The one that is followed is the last."""
+    """All nodes, with the followed one last."""
     interrupt: Callable[[], None]
-    """Ends the stream."""
+    """Closes the stream."""
     last_received_us: int
-    """When the last bytes arrived, by the boot clock."""
+    """Boot clock time."""
     idle_timeout: float = idle_timeout_seconds(0)
-    """How long the stream may be silent, seconds."""
+    """In seconds."""
     is_behind: bool = False
-    """Whether its heartbeats do not keep the verifier fresh."""
+    """Whether heartbeats are failing to keep the verifier fresh."""
     is_closed: bool = False
     better_node: str | None = None
     """The better node that the probe found before closing the stream."""
@@ -55,7 +55,7 @@ class StreamHealth:
 
 
 class NodeProbe:
-    """Watches one stream until it is closed, or until a node is better."""
+    """Monitors a stream until it closes or a better node is found."""
 
     def __init__(self, feed: Feed, health: StreamHealth) -> None:
         self._feed = feed
@@ -63,7 +63,6 @@ class NodeProbe:
         self._sender = feed.sender()
 
     def run(self) -> None:
-        """Never returns while the stream is open."""
         health = self._health
         try:
             while not health.is_closed and health.better_node is None:
@@ -108,8 +107,8 @@ class NodeProbe:
         while self._is_unhealthy():
             is_overdue = pause == PAUSE_MAX_SECONDS
             if self._wait_and_recheck(with_jitter(pause), is_overdue=is_overdue):
-                # The followed address counts too: only the connection may be broken, or a load balancer may have other
-                # nodes. But it probably hangs, so it is spared while there is a lease to save.
+                # Probe the current address too, because only the connection may be broken, or it may be a load
+                # balancer. It is likely to hang, though, so skip it while the lease is still valid.
                 skips_current = len(nodes) > 1 and self._lease_seconds_left() is not None
                 node = self._first_better(nodes[:-1] if skips_current else nodes, timeout)
                 remaining = self._lease_seconds_left()
@@ -124,10 +123,9 @@ class NodeProbe:
         return next((node for node in nodes if self._is_unhealthy() and self._is_better(node, timeout)), None)
 
     def _is_better(self, node: str, timeout: float) -> bool:
-        """Whether the node knew more than the verifier knows now. The response renews no lease.
+        """Whether the node is more up to date than the verifier. The response doesn't renew the lease.
 
-        Both ages count at the moment of the request: if this process is slow, the response is as late as the
-        heartbeats are.
+        Both ages are measured at request time, because a slow process delays the response as much as the heartbeats.
         """
         feed = self._feed
         sent_us = feed.clocks.read().boot_us

@@ -18,21 +18,19 @@ if TYPE_CHECKING:
     from .clock import Reading
 
 ANCHOR_SECONDS = 30.0
-"""After a part of this time, an acknowledgement gets a new anchor."""
+"""The maximum interval between acknowledgements, each of which provides a new anchor."""
 ACK_HEARTBEATS = 16
-"""An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all."""
+"""The maximum delay, in heartbeat intervals, for an acknowledgement that nobody is waiting for."""
 ACK_RETRY_SECONDS = 1.0
 KEYS_REFRESH_SECONDS = 300.0
 KEYS_RETRY_MIN_SECONDS = 0.1
 KEYS_RETRY_MAX_SECONDS = 10.0
 NO_KEYS_RETRY_MAX_SECONDS = 1.0
-"""Every JWT is refused then."""
+"""Retries are faster until the verifier is ready, because it rejects every JWT."""
 TIMEOUT_SECONDS = 3.0
 
 
 class Requester:
-    """Sends until the verifier is closed."""
-
     def __init__(self, feed: Feed, nodes: tuple[str, ...]) -> None:
         self._feed = feed
         self._nodes = nodes
@@ -45,7 +43,7 @@ class Requester:
         self._anchor_interval_us = _to_micros(with_jitter(ANCHOR_SECONDS))
 
     def run(self) -> None:
-        """Never returns before the verifier is closed."""
+        """Runs until the verifier is closed."""
         feed = self._feed
         while not feed.is_closed:
             feed.requests_due.clear()
@@ -58,14 +56,14 @@ class Requester:
         self._sender.close()
 
     def _refresh_keys_if_due(self) -> int:
-        """Fetches the keys if they are due; returns the microseconds until they are."""
+        """Returns the microseconds until the next fetch."""
         core = self._feed.core
         now_us = self._now_us()
         has_new_request = core.key_fetches_requested > self._key_fetches_handled
         if now_us < self._next_key_fetch_us and not has_new_request:
             return self._next_key_fetch_us - now_us
         self._key_fetches_handled = core.key_fetches_requested
-        has_issuer = self._fetch_issuer()  # first, because an unknown issuer is a reason to fetch the keys
+        has_issuer = self._fetch_issuer()  # Goes first, because storing the keys marks the fetch as complete.
         if self._fetch_keys() and has_issuer:
             pause = with_jitter(KEYS_REFRESH_SECONDS)
             self._keys_retry_seconds = KEYS_RETRY_MIN_SECONDS
@@ -78,7 +76,7 @@ class Requester:
         return _to_micros(pause)
 
     def _fetch_keys(self) -> bool:
-        """Asks the nodes for the keys until one has them. Returns whether they are up to date."""
+        """Tries each node in turn. Returns whether the keys are up to date."""
         feed = self._feed
         core = self._feed.core
         requested = core.key_fetches_requested
@@ -90,7 +88,7 @@ class Requester:
                 response = require_ok(self._sender.send(request))
                 with feed.lock:
                     if core.key_changes != changes:
-                        return False  # the response may be older than the change
+                        return False  # The response may predate the key change.
                     if response.headers.get("Curfew-Stale") == "true":
                         stale_jwks = response.body
                         continue
@@ -107,7 +105,7 @@ class Requester:
         return False
 
     def _fetch_issuer(self) -> bool:
-        """Asks the nodes for the issuer, unless it is a setting."""
+        """Fetches the issuer unless it is configured. Returns ``False`` if every node fails."""
         feed = self._feed
         if not feed.core.discovers_issuer:
             return True
@@ -123,12 +121,12 @@ class Requester:
         return False
 
     def _nodes_by_preference(self) -> Iterator[str]:
-        """All nodes: first the one that is followed, because it has what it has announced."""
+        """Yields the followed node first, because it is sure to have the keys that it announced."""
         followed = self._feed.node
         yield from sorted(random.sample(self._nodes, len(self._nodes)), key=lambda node: node != followed)
 
     def _send_ack_if_due(self) -> int:
-        """Acknowledges if that is due; returns the microseconds until it is."""
+        """Returns the microseconds to wait before checking again."""
         feed = self._feed
         now = self._feed.clocks.read()
         due_us = max(self._ack_due_us(now), self._ack_retry_us)
@@ -154,14 +152,14 @@ class Requester:
         return 0
 
     def _ack_due_us(self, now: Reading) -> int:
-        """When the next acknowledgement is due, by the boot clock."""
+        """Returns the boot clock time at which the next acknowledgement is due."""
         stream = self._feed.tracker.stream
         if stream is None or not self._feed.tracker.has_complete_list:
             return now.boot_us + _to_micros(KEYS_REFRESH_SECONDS)
         if stream.confirm > stream.acked or stream.anchored_at is None or stream.anchored_at.jumps != now.jumps:
             return now.boot_us
         if stream.pending_index > stream.acked:
-            # If all verifiers acknowledged at once, that would delay the same revocation on its way to others.
+            # Add jitter, because a burst of acknowledgements would delay the revocation for other verifiers.
             if not self._ack_planned_us:
                 self._ack_planned_us = now.boot_us + _to_micros(
                     with_jitter(stream.heartbeat_ms * ACK_HEARTBEATS / 1000)

@@ -21,14 +21,14 @@ _MINUTE_US = 60_000_000
 
 
 class FullError(Exception):
-    """There is no room for another revocation."""
+    """The revocation store is at capacity."""
 
 
 class Cutoff(NamedTuple):
-    """Ends the sessions of a user that began below a log index.
+    """Revokes a user's sessions that started before a log index.
 
-    Three values stand for all cutoffs of a user: the highest, the session that it spares, and the highest of the
-    others that do not spare this session.
+    Three values summarize all of a user's cutoffs: the highest cutoff, the session that it exempts, and the highest
+    cutoff that doesn't exempt that session.
     """
 
     below: int
@@ -36,11 +36,9 @@ class Cutoff(NamedTuple):
     exempt_from_rev: int
 
     def covers(self, session_id: str, rev: int) -> bool:
-        """Whether it ends this session."""
         return rev < self.below and (session_id != self.exempt_session or rev < self.exempt_from_rev)
 
     def merge(self, below: int, exempt_session: str | None) -> Cutoff:
-        """Both cutoffs in one."""
         if below > self.below:
             return Cutoff(
                 below, exempt_session, self.exempt_from_rev if exempt_session == self.exempt_session else self.below
@@ -51,14 +49,14 @@ class Cutoff(NamedTuple):
 
 
 class ExpiringSet:
-    """Until when each name is kept, microseconds of the boot clock."""
+    """A set of names, each of which expires at a boot clock time."""
 
     def __init__(self) -> None:
         self.expires_us: dict[str, int] = {}
         self._by_minute: dict[int, list[str]] = {}
 
     def add(self, name: str, until_us: int) -> None:
-        """Keeps a name until this moment, or for longer if it was kept for longer."""
+        """Adds a name or extends its expiry. An expiry is never shortened."""
         current_us = self.expires_us.get(name, -1)
         if until_us <= current_us:
             return
@@ -68,7 +66,7 @@ class ExpiringSet:
             self._by_minute.setdefault(minute, []).append(name)
 
     def sweep(self, expired_before_us: int) -> list[str]:
-        """Forgets names that were kept until a minute that is over, and returns them."""
+        """Removes and returns a batch of names from the one-minute buckets that have fully expired."""
         removed: list[str] = []
         for minute in sorted(bucket for bucket in self._by_minute if bucket < expired_before_us // _MINUTE_US):
             names = self._by_minute[minute]
@@ -84,15 +82,13 @@ class ExpiringSet:
 
 
 class Revocations:
-    """The stored revocations."""
-
     def __init__(self, capacity: int = REVOCATIONS_MAX) -> None:
         self.version = 0
-        """Raised after a revocation is stored. What was found before is still right while it has not changed."""
+        """Incremented after each revocation is stored. A cached lookup is valid while this is unchanged."""
         self.clear_count = 0
-        """Raised before everything is deleted."""
+        """Incremented before the store is cleared."""
         self.swept_us = 0
-        """Raised before revocations are deleted that ended before this moment."""
+        """The time of the last sweep, set before the sweep deletes anything."""
         self._capacity = capacity
         self._reset()
 
@@ -111,18 +107,18 @@ class Revocations:
         return names + len(self._withdrawn_kids) + (self._global_cutoff > 0)
 
     def count(self, expired_before_us: int) -> int:
-        """How many are kept until after this moment."""
+        """Counts the unexpired revocations."""
         tables = self._sessions.expires_us, self._changed.expires_us, self._users.expires_us, self._withdrawn_kids
         return sum(end > expired_before_us for table in tables for end in table.values()) + (
             self._global_cutoff_until_us > expired_before_us
         )
 
     def add(self, revocation: Revocation, now_us: int) -> None:
-        """Stores a revocation, or raises :class:`FullError`. A thread that looks from now on sees it."""
+        """Stores a revocation, or raises :class:`FullError`. Other threads see it immediately."""
         if len(self) >= self._capacity:
             raise FullError
         scope, name, below, exempt_session, retention_ms = revocation
-        until_us = now_us + retention_ms * 1001  # our clock may run fast
+        until_us = now_us + retention_ms * 1001  # Allow for a fast local clock.
         if scope == "session":
             self._sessions.add(name, until_us)
         elif scope == "change":
@@ -139,11 +135,10 @@ class Revocations:
         self.version += 1
 
     def is_withdrawn(self, kid: str) -> bool:
-        """Whether a signing key was withdrawn."""
         return kid in self._withdrawn_kids
 
     def code(self, claims: Claims) -> str | None:
-        """Why the JWT with these claims has ended, or ``None``."""
+        """Returns the error code if a revocation covers these claims."""
         if claims.kid in self._withdrawn_kids:
             return "token_invalid"
         cutoff = self._cutoffs.get(claims.user_id)
@@ -178,6 +173,5 @@ class Revocations:
         return len(self) < size_before
 
     def clear(self) -> None:
-        """Deletes everything, because it belongs to another cluster."""
         self.clear_count += 1
         self._reset()

@@ -11,19 +11,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 EVENT_MAX_BYTES = 1024 * 1024
-"""The largest event that is read: all its lines, without their ends. No node sends a larger one."""
+"""The maximum event size, excluding line endings. Nodes never send larger events."""
 
 
 class Event(NamedTuple):
-    """An event with data."""
-
     name: str
     data: str
     id: str | None
 
 
 class EventParser:
-    """Gets the bytes of one stream, cut anywhere."""
+    """An incremental parser that accepts chunks split at any byte."""
 
     def __init__(self) -> None:
         self._line = bytearray()
@@ -33,9 +31,8 @@ class EventParser:
         self._is_after_cr = False
 
     def feed(self, data: bytes) -> Iterator[Event]:
-        """The events that these bytes complete, one by one: those before a fault still count."""
+        """Yields completed events lazily, so that those before an error are still delivered."""
         for piece in data.splitlines(keepends=True):
-            # A line feed after a carriage return belongs to the same line end.
             completes_crlf = self._is_after_cr and piece == b"\n"
             self._is_after_cr = piece.endswith(b"\r")
             text = piece.rstrip(b"\r\n")

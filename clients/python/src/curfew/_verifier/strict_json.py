@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 INTEGER_MAX = 1 << 53
-"""The largest integer that every JSON parser reads alike."""
+"""The largest integer that all JSON parsers agree on."""
 _DIGITS_MAX = 20
 
 
@@ -15,11 +15,10 @@ class NotStrictError(ValueError):
 
 
 def read_object(text: bytes | str, depth_max: int) -> dict[str, Any]:
-    """The object in this text.
+    """Parses a JSON object.
 
-    Refuses a member that is there twice, NaN and Infinity, a number beyond a double, half of a surrogate pair, and
-    objects and arrays that are nested deeper than ``depth_max``. A number that is no plain whole number becomes a
-    ``float``: ``-0``, ``1.0``, ``1e3``, and one with more than 20 digits.
+    Rejects duplicate fields, NaN, Infinity, numbers that overflow a double, unpaired surrogates, and nesting deeper
+    than ``depth_max``. ``-0``, ``1.0``, ``1e3``, and integers with more than 20 digits are parsed as ``float``.
     """
     try:
         decoded = text if isinstance(text, str) else text.decode()
@@ -56,7 +55,7 @@ def _reject_constant(_constant: str) -> float:
 
 
 def _is_within_depth(value: dict[str, Any] | list[Any], depth_max: int) -> bool:
-    """Whether the value is nested at most this deep; the value itself counts as 1."""
+    """The value itself counts as one level."""
     if depth_max == 0:
         return False
     for child in value.values() if isinstance(value, dict) else value:

@@ -1,4 +1,4 @@
-"""The threads with which one process follows the feed."""
+"""Starts and stops the threads that follow the feed in one process."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
     from ..settings import Settings
 
 STARTUP_WAIT_SECONDS = 2.0
-"""How long the first requests of a process wait for a verifier that has started only with them."""
+"""How long the first requests wait for a lazily started verifier."""
 JOIN_TIMEOUT_SECONDS = 5.0
 NO_THREADS = "uWSGI runs without threads, so the verifier cannot follow the cluster; start uWSGI with --enable-threads"
 
 
 class Subscription:
-    """The feed of a verifier in one process. Nothing runs before :meth:`start`."""
+    """A verifier's feed subscription in one process. Nothing runs until :meth:`start`."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -39,7 +39,7 @@ class Subscription:
         weakref.finalize(self, _request_stop, self.feed).atexit = False
 
     def start(self, *, is_late: bool = False) -> None:
-        """Starts the threads, once. ``is_late`` says that a request waits for them already."""
+        """Starts the threads, once. ``is_late`` means that a request is already waiting for them."""
         with self._lock:
             if self.has_started:
                 return
@@ -66,25 +66,25 @@ class Subscription:
         self._startup_deadline = 0.0
 
     def close(self) -> None:
-        """Ends the threads soon."""
+        """Signals the threads to stop."""
         self.has_started = True
         self.feed.close()
         if self._follower is not None:
             self._follower.interrupt()
 
     def join(self) -> None:
-        """Ends the threads, and waits for that."""
+        """Stops the threads and waits for them to exit."""
         self.close()
         deadline = time.monotonic() + JOIN_TIMEOUT_SECONDS
         while (alive := [thread for thread in self.feed.threads if thread.is_alive()]) and time.monotonic() < deadline:
             alive[0].join(deadline - time.monotonic())
 
     def abandon(self) -> None:
-        """In a forked child: closes the stream of the parent, without a word to the node."""
+        """Closes the stream that a forked child inherited, without disconnecting the parent."""
         if self._follower is not None:
             self._follower.abandon()
 
 
 def _request_stop(feed: Feed) -> None:
-    """Ends the threads of a verifier that nobody uses any more. It takes no lock: the collector may run anywhere."""
+    """Stops a garbage-collected verifier. It takes no lock, because finalizers can run anywhere."""
     feed.should_stop = True

@@ -17,14 +17,13 @@ if TYPE_CHECKING:
     from .watches import Watches
 
 EVENTS = frozenset({"hello", "heartbeat", "revocation", "confirm", "resync"})
-"""The events whose data is read."""
+"""The events whose data is parsed."""
 PENDING_NONCES_MAX = 8
-"""How many nonces may wait for a response."""
 
 
 @dataclass
 class StreamUpdate:
-    """What the caller must do at once after some bytes of the stream."""
+    """The result of processing a stream chunk, including the actions that the caller must take immediately."""
 
     keys: bool = False
     """Fetch the keys."""
@@ -33,9 +32,8 @@ class StreamUpdate:
     confirm: int | None = None
     """Acknowledge this log index or a later one."""
     heartbeats: int = 0
-    """How many heartbeats the bytes had."""
     renewed: bool = False
-    """Whether one of them renewed the lease."""
+    """Whether a heartbeat renewed the lease."""
 
     def __bool__(self) -> bool:
         return self.keys or self.resync or self.confirm is not None
@@ -43,7 +41,7 @@ class StreamUpdate:
 
 @dataclass(frozen=True)
 class Ack:
-    """What an acknowledgement says, besides its nonce."""
+    """The fields of an acknowledgement, except for its nonce."""
 
     subscriber: str
     index: int
@@ -59,59 +57,57 @@ class Stream:
     boot: str
     heartbeat_ms: int
     index: int
-    """Everything up to this log index is in force here."""
+    """All revocations up to this log index have been applied."""
     since_us: int
-    """Since when it is."""
+    """When ``index`` was applied."""
     pending_index: int = 0
-    """The highest log index for which a confirmation may wait."""
+    """The highest log index that a confirmation might be waiting for."""
     confirm: int = 0
-    """The highest log index for which one does wait."""
+    """The highest log index that a confirmation is known to be waiting for."""
     acked: int = 0
     renewed_us: int = 0
     """When a heartbeat of this stream last renewed the lease."""
     anchored_at: Reading | None = None
-    """When the request left whose response is the newest anchor of this node."""
+    """The send time of the request that produced this node's newest anchor."""
 
 
 @dataclass
 class Tracker:
-    """What is known of the feed."""
+    """The state of the feed protocol."""
 
     core: Core
     watches: Watches
     position: Position | None = None
-    """The place after which a stream continues."""
+    """The position from which a new stream resumes."""
     has_complete_list: bool = False
-    """Whether all pages of the list have been read."""
     is_full: bool = False
-    """Whether there was no room for a revocation."""
+    """Whether a revocation didn't fit in the store."""
     cursor: str | None = None
     """The next page of the list."""
     stream: Stream | None = None
     _cluster: str | None = None
     _list_cluster: str | None = None
-    """The cluster of the pages so far."""
+    """The cluster that sent the previous pages."""
     _min_list_index: int = 0
-    """The list must reach this log index."""
     _anchors: Anchors = field(default_factory=Anchors)
     _pending_nonces: dict[str, Reading] = field(default_factory=dict)
     _parser: EventParser = field(default_factory=EventParser)
 
     def register_nonce(self, nonce: str, now: Reading) -> None:
-        """A request with this nonce leaves now."""
+        """Records the send time of a request."""
         if len(self._pending_nonces) >= PENDING_NONCES_MAX:
             del self._pending_nonces[next(iter(self._pending_nonces))]
         self._pending_nonces[nonce] = now
 
     def open(self) -> None:
-        """A new stream begins, or the stream has ended."""
+        """Resets the stream state when a stream opens or closes."""
         self._parser = EventParser()
         self.stream = None
         if not self.has_complete_list:
-            self.position = None  # it stands behind a gap
+            self.position = None  # Resuming from here would skip a gap.
 
     def receive(self, data: bytes, now: Reading) -> StreamUpdate:
-        """Processes bytes of the stream. After an error, the caller must leave the stream."""
+        """Processes a stream chunk. After an error, the caller must disconnect."""
         update = StreamUpdate()
         try:
             for event in self._parser.feed(data):
@@ -122,7 +118,7 @@ class Tracker:
         return update
 
     def begin_list(self, now: Reading) -> None:
-        """The next page of the list will be the first one."""
+        """Prepares to load the list from its first page."""
         while self.core.sweep(now):
             pass
         self._list_cluster = None
@@ -130,7 +126,7 @@ class Tracker:
         self.is_full = False
 
     def read_list(self, body: bytes, now: Reading) -> bool:
-        """Processes a page of the list; returns whether the list is complete. After an error, begin it again."""
+        """Processes a page and returns whether the list is complete. After an error, restart from the first page."""
         list_cluster = self._list_cluster
         self._list_cluster = None
         self.cursor = None
@@ -164,7 +160,7 @@ class Tracker:
         return True
 
     def read_ack(self, body: bytes, ack: Ack | None, now: Reading) -> None:
-        """Processes the response to an acknowledgement, which is an anchor too."""
+        """Processes an acknowledgement response, which also provides an anchor."""
         message = Message(body)
         freshness = message.freshness_fields()
         sent_at = self._redeem_nonce(message.optional_text("nonce"), freshness, now)
@@ -177,14 +173,14 @@ class Tracker:
             stream.acked = max(ack.index, stream.acked)
 
     def ack(self, now: Reading) -> Ack | None:
-        """What to acknowledge now. ``None`` without a stream, and while the list is incomplete."""
+        """Builds an acknowledgement, or returns ``None`` if there is no stream or the list is incomplete."""
         stream = self.stream
         if stream is None or not self.has_complete_list:
             return None
         return Ack(stream.subscriber, stream.index, (now.boot_us - stream.since_us) // 1000)
 
     def wants_ack(self, now: Reading) -> bool:
-        """Whether an acknowledgement is due soon: for a revocation, or because there is no anchor."""
+        """Whether a revocation is unacknowledged or the stream needs a new anchor."""
         stream = self.stream
         if stream is None or not self.has_complete_list:
             return False
@@ -193,7 +189,7 @@ class Tracker:
         )
 
     def forget_position(self) -> None:
-        """A node has refused the position, so the list must be read."""
+        """Forces a reload of the list, for example after a node rejects the position."""
         self.position = None
         self.has_complete_list = False
 
@@ -240,14 +236,14 @@ class Tracker:
         subscriber = message.text("subscriber")
         heartbeat_ms = message.integer("heartbeat_ms")
         self._set_cluster(cluster)
-        # Without an id, a resync follows: what came before this log index has not arrived here.
+        # A hello without an ID is followed by a resync, because earlier revocations are missing.
         index = freshness.index if is_resumed else 0
         self.stream = Stream(subscriber, cluster, freshness.boot, heartbeat_ms, index, now.boot_us)
         self.stream.anchored_at = self._redeem_nonce(nonce, freshness, now)
         self._renew_lease(freshness, now)
 
     def _renew_lease(self, freshness: FreshnessFields, now: Reading) -> bool:
-        """Renews the lease if the heartbeat gives one. Returns whether the verifier is fresh by it."""
+        """Applies a heartbeat. Returns whether it granted an unexpired lease."""
         self.core.set_time(freshness.now_ms, now.boot_us)
         lease = self._anchors.lease(freshness, now) if self.has_complete_list else None
         if lease is None:
@@ -259,7 +255,7 @@ class Tracker:
         return is_fresh
 
     def _store_revocations(self, revocations: list[Revocation], now: Reading) -> bool:
-        """Stores revocations, and ends their watches. Returns ``False`` if there was no room."""
+        """Stores revocations and ends the affected watches. Returns ``False`` if the store is full."""
         try:
             for revocation in revocations:
                 self.core.revocations.add(revocation, now.boot_us)
@@ -270,7 +266,6 @@ class Tracker:
         return not self.is_full
 
     def _advance_index(self, index: int, now: Reading) -> None:
-        """Everything up to this log index is in force here."""
         if self.stream and index > self.stream.index:
             self.stream.index = index
             self.stream.since_us = now.boot_us
@@ -297,7 +292,7 @@ class Tracker:
         self.position = position
 
     def _set_cluster(self, cluster: str) -> None:
-        """The next messages come from this cluster. What was known of another is deleted."""
+        """Discards all state if the cluster has changed."""
         previous, self._cluster = self._cluster, cluster
         if previous in (None, cluster):
             return
@@ -311,7 +306,7 @@ class Tracker:
         self.watches.end_all("session_revoked")
 
     def _redeem_nonce(self, nonce: str | None, freshness: FreshnessFields, now: Reading) -> Reading | None:
-        """Stores an anchor if the response echoes an open nonce. Returns when the request left."""
+        """Stores an anchor if the response echoes a pending nonce. Returns the request's send time."""
         sent_at = self._pending_nonces.pop(nonce or "", None)
         if sent_at is None or sent_at.jumps != now.jumps:
             return None

@@ -1,4 +1,4 @@
-"""Watches: a service learns when the session of an accepted JWT is revoked, for example to close a WebSocket."""
+"""Notifies a service when an accepted JWT's session is revoked, for example to close a WebSocket."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
 
 class Watch(NamedTuple):
-    """A watch on an accepted JWT."""
-
     claims: Claims
     callback: Callable[[str], object]
 
@@ -32,8 +30,6 @@ def claims_of(session: VerifiedSession) -> Claims:
 
 
 class Watches:
-    """All watches of a verifier."""
-
     def __init__(self, core: Core) -> None:
         self._core = core
         self._lock = threading.Lock()
@@ -44,7 +40,7 @@ class Watches:
         self._ended: list[tuple[Watch, str]] = []
 
     def add(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
-        """Begins a watch; returns what ends it. The caller must then call what :meth:`take_ended` returns."""
+        """Adds a watch and returns its cancel function. The caller must then run the :meth:`take_ended` callbacks."""
         claims = claims_of(session)
         with self._lock:
             watch_id = self._next_id
@@ -52,14 +48,14 @@ class Watches:
             self._watches[watch_id] = Watch(claims, callback)
             self._by_session.setdefault(session.session_id, set()).add(watch_id)
             self._by_user.setdefault(session.user_id, set()).add(watch_id)
-            # Look for revocations only now: one that arrives later finds the watch.
+            # Check after registering, so that a concurrent revocation can't be missed.
             self._end_if_revoked([watch_id])
             if watch_id in self._watches and session.kid not in self._core.keys:
-                self._ended.append((self._take(watch_id), "token_invalid"))  # another cluster, or a very old JWT
+                self._ended.append((self._take(watch_id), "token_invalid"))  # Another cluster's JWT, or a very old one.
         return lambda: self._cancel(watch_id)
 
     def end_revoked(self, revocations: Iterable[Revocation]) -> None:
-        """Ends the watches that these revocations end. The revocations must be stored already."""
+        """Ends the watches that these revocations cover. The revocations must already be stored."""
         with self._lock:
             if not self._watches:
                 return
@@ -72,7 +68,7 @@ class Watches:
                     self._end_if_revoked(self._watches)
 
     def end_expired(self, now: Reading) -> None:
-        """Ends the watches whose JWT has expired: after a gap, the list may lack the revocations of these."""
+        """Ends watches on expired JWTs, because a list loaded after a gap may no longer include their revocations."""
         now_ms = self._core.now_ms(now)
         with self._lock:
             for watch_id in [
@@ -81,17 +77,16 @@ class Watches:
                 self._ended.append((self._take(watch_id), "token_invalid"))
 
     def end_all(self, code: str) -> None:
-        """Ends all watches."""
         with self._lock:
             self._ended.extend((self._take(watch_id), code) for watch_id in list(self._watches))
 
     def clear(self) -> None:
-        """Ends all watches without a call."""
+        """Removes all watches without running their callbacks."""
         self.end_all("")
         self.take_ended()
 
     def take_ended(self) -> list[tuple[Callable[[str], object], str]]:
-        """The callbacks that are due, each with its code. Call them without a lock."""
+        """Returns the pending callbacks with their error codes. Run them without holding a lock."""
         if not self._ended:
             return []
         with self._lock:

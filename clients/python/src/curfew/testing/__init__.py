@@ -105,7 +105,7 @@ class StandIn:
 
 @dataclass(frozen=True)
 class Login:
-    """A session that a test has started."""
+    """A session created by a test."""
 
     user_id: str
     session_id: str
@@ -124,7 +124,7 @@ class Login:
 
     @property
     def headers(self) -> dict[str, str]:
-        """The headers that log in a request of any client."""
+        """Headers that authenticate a request from any client."""
         return {"Authorization": f"Bearer {self.jwt if self._record.rotation else self.session_token}"}
 
     @property
@@ -148,7 +148,7 @@ def install() -> StandIn:
 
 
 def _set_cookie(client: Any, token: str) -> None:
-    """The cookie replaces that of an earlier login, whatever name the application has given it."""
+    """Sets the session cookie, removing any previous one regardless of its name."""
     if hasattr(client, "base_url"):  # httpx. Its jar adds .local to a host without a dot.
         host = client.base_url.host
         _drop_tokens_from_jar(client.cookies.jar)

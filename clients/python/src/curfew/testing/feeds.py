@@ -26,7 +26,7 @@ ENDLESS = Lease(0, 1 << 62, 0, 2000)
 
 
 class _Clocks(Clocks):
-    """Follows a test that moves the wall clock, and takes that for no jump."""
+    """Lets tests patch the wall clock without triggering jump detection."""
 
     def read(self) -> Reading:
         return Reading(self.boot_ns() // 1000, int(time.time() * 1000), 0)
@@ -44,13 +44,13 @@ class Feeds:
         self._revocations: list[Revocation] = []
 
     def sign(self, claims: dict[str, Any]) -> str:
-        """A JWT with these claims."""
+        """Signs a JWT."""
         parts = ({"alg": "EdDSA", "typ": "at+jwt", "kid": KID}, claims)
         signing_input = ".".join(encode(json.dumps(part).encode()) for part in parts)
         return f"{signing_input}.{encode(self._key.sign(signing_input.encode()))}"
 
     def read(self, jwt: str) -> dict[str, Any] | None:
-        """The claims of a JWT, if this key has signed it."""
+        """Returns a JWT's claims if this key signed it."""
         try:
             claims: dict[str, Any] = json.loads(base64.urlsafe_b64decode(jwt.split(".")[1] + "=="))
         except (ValueError, IndexError):
@@ -58,11 +58,11 @@ class Feeds:
         return claims if self.sign(claims) == jwt else None
 
     def open(self, settings: Settings) -> Feed:
-        """The state of a verifier that knows everything."""
+        """Creates a feed that is already up to date."""
         feed = Feed(dataclasses.replace(settings, issuer=ISSUER), _Clocks())
         public_key = encode(self._key.public_key().public_bytes_raw())
         jwks = {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": KID, "x": public_key}]}
-        feed.core.set_keys(json.dumps(jwks).encode(), 1 << 62)  # An unknown key is no reason for another fetch.
+        feed.core.set_keys(json.dumps(jwks).encode(), 1 << 62)  # Unknown keys must never trigger a fetch.
         feed.last_error = "the fake cluster is unavailable"
         with self._lock:
             self.audiences.add(settings.audience)
@@ -71,14 +71,14 @@ class Feeds:
         return feed
 
     def publish(self, revocation: Revocation) -> None:
-        """Gives a revocation to all verifiers."""
+        """Delivers a revocation to all verifiers."""
         with self._lock:
             self._revocations.append(revocation)
             for feed in list(self._feeds):
                 self._update_feed(feed, [revocation])
 
     def set_available(self, is_available: bool) -> None:
-        """Gives all verifiers a lease, or takes it."""
+        """Grants or removes every verifier's lease."""
         with self._lock:
             self.is_available = is_available
             for feed in list(self._feeds):
@@ -94,5 +94,5 @@ class Feeds:
 
 
 def encode(data: bytes) -> str:
-    """The bytes in base64url."""
+    """Encodes unpadded base64url."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

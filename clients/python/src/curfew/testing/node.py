@@ -29,7 +29,7 @@ _START_SECONDS_MAX = 60
 _START_ATTEMPTS = 3
 _LOG_CHARACTERS_SHOWN = 3000
 
-# Each line on standard input is the id of the node's process, or empty. The input ends when the test's process dies.
+# Each input line is the node's process ID, or empty. Standard input closes when the test process exits.
 _WATCHDOG = """
 while read -r line; do node=$line; done
 [ -z "$node" ] || kill -KILL "$node"
@@ -156,7 +156,7 @@ class RunningNode:
     def _is_ready(self) -> bool:
         if self._process is not None and self._process.poll() is not None:
             raise self._startup_error(f"exited with status {self._process.returncode}")
-        # The node of another test may have taken the port. It does not know this key.
+        # Another test's node may have taken the port, but it would reject this API key.
         return self._responds_ok("/readyz") and self._responds_ok("/admin/v1/policy")
 
     def _responds_ok(self, path: str) -> bool:
@@ -229,7 +229,7 @@ def _wait_until_ready(nodes: list[RunningNode]) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports on which nothing listens at this moment."""
+    """Returns ports that are currently unused."""
     with contextlib.ExitStack() as open_sockets:
         servers = [open_sockets.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [server.getsockname()[1] for server in servers]

@@ -38,19 +38,19 @@ class Asked(NamedTuple):
     name: str
     """The session or user in the path."""
     members: dict[str, Any]
-    """Those of the body and of the query string."""
+    """The body fields and query parameters."""
     bearer: str | None
     audience: str
 
 
 class Routes:
-    """Answers the calls of all clients."""
+    """Handles calls from all clients."""
 
     def __init__(self) -> None:
         self.store = Store()
 
     def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
-        """Returns the body of the response, or raises the error of a client."""
+        """Returns the response body, or raises the error that a client would."""
         if not self.store.feeds.is_available:
             raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
@@ -63,7 +63,7 @@ class Routes:
         raise _unsupported_error(f"{call.method} {path}")
 
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
-        """Checks the members, and stores the session."""
+        """Validates the fields and stores the session."""
         _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
         check_id_token(members)
         if "id_token" in members and "user_id" not in members:
@@ -273,7 +273,7 @@ def _factor(raw_fields: dict[str, str]) -> dict[str, str]:
 
 
 def _merge_patch(old: Any, patch: Any) -> Any:
-    """A merge patch by RFC 7396."""
+    """Applies an RFC 7396 merge patch."""
     if not isinstance(patch, dict):
         return patch
     old = old if isinstance(old, dict) else {}

@@ -65,16 +65,16 @@ class Record:
         return self.status == "active"
 
     def shown(self) -> Any:
-        """The session as a response has it."""
+        """Returns the session's API representation."""
         return {**copy.deepcopy(self.session), "status": self.status}
 
     def touch(self) -> None:
-        """Notes a use."""
+        """Records activity and restarts the idle timeout."""
         self.session["last_seen_at"] = moment()
         self.session["idle_expires_at"] = self.idle_timeout_seconds and moment(self.idle_timeout_seconds)
 
     def login_claims(self) -> dict[str, Any]:
-        """The claims that say how strong and how old the login is."""
+        """Returns the claims that describe the login's strength and age."""
         factors = self.session["factors"]
         methods = list(dict.fromkeys(factor["method"] for factor in factors))
         levels = [
@@ -100,7 +100,7 @@ class Store:
         return [record for record in self.records.values() if record.session["user_id"] == user_id]
 
     def find(self, credential: dict[str, Any]) -> Record | None:
-        """The session that ``session_id``, ``session_token`` or ``session_jwt`` names."""
+        """Looks up a session by ``session_id``, ``session_token``, or ``session_jwt``."""
         if token := credential.get("session_token"):
             return next((record for record in self.records.values() if record.owns(token)), None)
         if jwt := credential.get("session_jwt"):
@@ -108,7 +108,7 @@ class Store:
         return self.records.get(credential.get("session_id", ""))
 
     def sign(self, record: Record, audience: str | None) -> str:
-        """A JWT for the service that asks, or for all that are known."""
+        """Signs a JWT for the given audience, or for all known audiences."""
         session = record.session
         now = int(time.time())
         default_audiences = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
@@ -131,12 +131,12 @@ class Store:
         return self.feeds.sign(claims)
 
     def publish(self, scope: str, record: Record) -> None:
-        """Tells the verifiers that a session has ended or changed."""
+        """Notifies the verifiers that a session was revoked or changed."""
         self.index += 1
         self.feeds.publish(Revocation(scope, record.session["session_id"], self.index, None, JWT_TTL_SECONDS * 1000))
 
     def end(self, records: list[Record], reason: str | None) -> dict[str, Any]:
-        """Revokes sessions, and those in which their users act as others. Returns the response."""
+        """Revokes sessions and the impersonation sessions started from them. Returns the response."""
         active = [record for record in records if record.is_active]
         for record in active:
             self.publish("session", record)
@@ -155,17 +155,17 @@ class Store:
 
 
 def default_audience() -> str:
-    """The audience of a service without a setting in its code."""
+    """Returns the audience of a service that doesn't specify one."""
     return os.environ.get("CURFEW_AUDIENCE") or "curfew"
 
 
 def new_token() -> str:
-    """A session token."""
+    """Generates a session token."""
     return f"cft_{encode(secrets.token_bytes(32))}"
 
 
 def moment(after_seconds: float = 0, since: str | None = None) -> str:
-    """A time as a node writes it."""
+    """Formats a timestamp as a node would."""
     timestamp = datetime.fromtimestamp(
         (time.time() if since is None else seconds_of(since)) + after_seconds, timezone.utc
     )
@@ -173,5 +173,5 @@ def moment(after_seconds: float = 0, since: str | None = None) -> str:
 
 
 def seconds_of(text: str) -> float:
-    """The seconds since the epoch of a time in RFC 3339."""
+    """Parses an RFC 3339 timestamp into Unix seconds."""
     return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()

@@ -20,7 +20,7 @@ CONFLICT_TITLES = {"session_limit_reached": "End another session first", "logged
 
 @dataclass
 class Answer:
-    """A response, for whichever framework sends it."""
+    """A framework-independent response."""
 
     status: int
     body: bytes = b""
@@ -28,7 +28,7 @@ class Answer:
 
 
 def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = None) -> Answer | None:
-    """The response to a user, or ``None`` if the error is one of the application or its settings."""
+    """Returns the response for an error, or ``None`` if the application or its settings are at fault."""
     headers = {"Cache-Control": "no-store", "Content-Type": "application/problem+json"}
     if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
         status = 401
@@ -55,7 +55,7 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
 
 
 def challenge_for(error: CurfewError) -> str:
-    """``WWW-Authenticate`` by RFC 6750, and by RFC 9470 for a step-up."""
+    """Returns the ``WWW-Authenticate`` value (RFC 6750, or RFC 9470 for step-up)."""
     if error.code == "token_missing":
         return "Bearer"
     if not isinstance(error, StepUpRequired):

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 TIMEOUT_SECONDS = 5.0
-"""By default, how long a call may take here. It is less than elsewhere, because a person waits for the response."""
+"""Shorter than the client's default timeout, because a user is waiting."""
 OUTDATED = frozenset({"token_expired", "session_changed", "jwt_too_old_to_refresh"})
 """The codes for a JWT whose session may still be active."""
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(:[0-9]{1,5})?")
@@ -43,11 +43,11 @@ class WebOptions(SettingsOptions, total=False):
     cookie: str | None
     """The name of the cookie. By default ``__Host-session``, and ``session`` on ``http://localhost``."""
     domain: str | None
-    """The domain whose hosts all get the cookie. By default, only the host that set it."""
+    """The cookie's ``Domain``. By default, only the host that set the cookie receives it."""
     trusted_origins: Iterable[str]
     """Other sites whose pages may send forms and open WebSockets here, such as ``https://app.example.com``."""
     secure: bool | None
-    """Whether the cookie is ``Secure``. By default, it is except in development."""
+    """Whether the cookie is ``Secure``. Enabled by default, except in development."""
     same_site: Literal["lax", "none"] | None
     """By default ``lax``, and ``none`` if a trusted origin is on another site."""
     cross_site_paths: Iterable[str]
@@ -59,7 +59,7 @@ class WebOptions(SettingsOptions, total=False):
 
 
 class WebSettings:
-    """The checked settings that need neither the environment nor an API key. They are taken out of ``options``."""
+    """Validated settings that need neither the environment nor an API key. They are removed from ``options``."""
 
     def __init__(self, options: WebOptions) -> None:
         self.trusted_origins = frozenset(
@@ -85,7 +85,7 @@ class WebSettings:
 
 
 class Web(WebSettings):
-    """The sessions of a web application, whatever its framework is."""
+    """Framework-independent session handling for one application."""
 
     def __init__(self, **options: Unpack[WebOptions]) -> None:
         super().__init__(options)
@@ -102,7 +102,7 @@ class Web(WebSettings):
 
     @property
     def identifier(self) -> Identifier:
-        """What checks credentials in this process."""
+        """This process's credential validator."""
         return self._identifier.get()
 
     async def close_connections(self) -> None:
@@ -111,11 +111,11 @@ class Web(WebSettings):
         await self.async_nodes.client.aclose()
 
     async def enter(self, request: WebRequest, nodes: Nodes) -> LoginState:
-        """Finds out who has sent a request.
+        """Authenticates a request.
 
         Raises:
-            Unavailable: No node could answer.
-            RequestRefused: Another site has sent the request (``cross_site_request``).
+            Unavailable: No node responded.
+            RequestRefused: Another site sent the request (``cross_site_request``).
         """
         if nodes is self.nodes:
             self.verifier.wait_for_start()
@@ -123,7 +123,7 @@ class Web(WebSettings):
         state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
         state.retired_tokens = self.cookie.retired(request)
         if self.cookie.is_beyond_lax(request):
-            # The cookie of development is always Lax.
+            # The development cookie is always Lax.
             state.tokens = {token: name for token, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []
         await self._authenticate_cookie(state, nodes)
@@ -133,7 +133,7 @@ class Web(WebSettings):
             await self._authenticate_bearer(state, bearer, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
-            state.identity = None  # The path takes logins from any site.
+            state.identity = None  # This path accepts logins from any site.
             state.by_cookie = False
         state.entered_at = time.monotonic()
         return state
@@ -161,7 +161,7 @@ class Web(WebSettings):
         return None if seconds is None else self.cookie.set(request, token, seconds, name)
 
     async def _bearer(self, request: WebRequest, nodes: Nodes) -> str | None:
-        """The session token or JWT in ``Authorization``. All else there belongs to the application."""
+        """Returns the Curfew credential in ``Authorization``. Other values are left to the application."""
         scheme, _, credential = (request.header("authorization") or "").strip().partition(" ")
         credential = credential.strip()
         if scheme.lower() != "bearer":
@@ -190,7 +190,7 @@ class Web(WebSettings):
         state.set_cookie = None
 
     def refuse_cross_site(self, request: WebRequest, *, is_login: bool = True) -> None:
-        """Refuses a request that the page of another site may have forged."""
+        """Rejects a request that another site may have forged."""
         if self._is_forgeable(request) and not (is_login and request.bare_path in self.cross_site_paths):
             raise RequestRefused(
                 "another site sent this request; if you trust that site, add its origin to trusted_origins",
@@ -202,7 +202,7 @@ class Web(WebSettings):
         return not request.is_safe and request.is_cross_site(self.trusted_origins)
 
     def set_cookie(self, state: LoginState, token: str, max_age_seconds: int) -> None:
-        """Has the response store a session token, and delete the cookie under its other names."""
+        """Sets the session cookie in the response, and deletes session cookies with other names."""
         self.identifier.memory.login_at = time.monotonic()
         for previous_token in state.tokens.keys() - {token}:
             self.identifier.cookie_ends.forget(key_of(previous_token))
@@ -212,7 +212,7 @@ class Web(WebSettings):
         state.is_tidying = False
 
     def delete_cookie(self, state: LoginState) -> None:
-        """Has the response delete the cookie, under each name that it has."""
+        """Deletes the session cookie under every name that the request used."""
         names = sorted(set(state.tokens.values())) or [self.cookie.name(state.request)]
         *state.deletions, state.set_cookie = [self.cookie.delete(state.request, name) for name in names]
         state.is_tidying = False
@@ -226,7 +226,6 @@ def _string_list(setting: str, option: object) -> list[str]:
 
 
 def _normalize_origin(option: str) -> str:
-    """An origin as browsers write it."""
     origin = option.strip().rstrip("/").lower()
     if origin == "null":
         logging.getLogger("curfew").warning(

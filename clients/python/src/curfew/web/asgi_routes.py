@@ -25,7 +25,7 @@ def refuse_unreachable_guards(*apps: object) -> None:
 
 
 def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
-    """Each view, with what FastAPI knows of its parameters. An application may be mounted in itself."""
+    """Yields each view with its FastAPI dependency tree. ``seen`` handles applications mounted in themselves."""
     for _ in range(LAYERS_MAX):
         app = getattr(app, "__self__", app)  # Quart passes its method `asgi_app`.
         if hasattr(app, "routes") or hasattr(app, "view_functions"):

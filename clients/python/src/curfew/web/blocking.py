@@ -25,15 +25,15 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 LOOK_SECONDS = 0.5
-"""How often a long response looks at its session."""
+"""How often a streaming response checks its session."""
 
 
 @runtime_checkable
 class Closable(Protocol):
-    """What has something to close, such as a file or a generator."""
+    """An object with a ``close`` method, such as a file or a generator."""
 
     def close(self) -> None:
-        """Closes it."""
+        """Releases its resources."""
 
 
 class Session(Visitor):
@@ -92,10 +92,7 @@ class Session(Visitor):
         return not run(self.steps.goes_on())
 
     def until_ended(self, parts: Iterable[T]) -> Iterator[T]:
-        """Internal. Yields the parts of a long response.
-
-        With the session, an event stream ends, and a download breaks.
-        """
+        """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
         active_at = time.monotonic()
         try:
             for chunk in parts:

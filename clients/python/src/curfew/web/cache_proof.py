@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Trial:
-    """Two pages for a cache. The caller requests each of :attr:`paths` through the cache, with a new session."""
+    """Tests a cache with a public page and a personalized one. Request each of :attr:`paths` with a new session."""
 
     def __init__(self) -> None:
         self._public_path, self._personal_path = (f"/curfew-trial-{secrets.token_hex(8)}" for _ in range(2))
@@ -28,7 +28,7 @@ class Trial:
         self._rendered: list[str] = []
 
     def new_state(self) -> LoginState:
-        """The state for the session of a request."""
+        """Creates the login state for a test request."""
         return LoginState(WebRequest("GET", "http", "localhost", "/", None, lambda _: None))
 
     def render(self, path: str, session: Visitor) -> str:
@@ -38,7 +38,7 @@ class Trial:
 
     @property
     def has_passed(self) -> bool:
-        """Whether the cache has stored the common page, and only that one."""
+        """Whether only the public page was cached."""
         return self._rendered == [self._public_path, self._personal_path, self._personal_path]
 
 

@@ -21,7 +21,7 @@ def is_public(cache_control: str) -> bool:
 
 
 def depends_on_session(header: Callable[[str], str | None], *, is_private: bool) -> dict[str, str | None]:
-    """The headers for a response that has read the session."""
+    """Returns the header changes for a response that depends on the session."""
     vary = header("vary") or ""
     control = header("cache-control") or ""
     changes: dict[str, str | None] = {}
@@ -30,7 +30,7 @@ def depends_on_session(header: Callable[[str], str | None], *, is_private: bool)
             vary, *(name for name in ("Cookie", "Authorization") if name.lower() not in _names(vary))
         )
     if is_private and _names(control).isdisjoint({"s-maxage", "no-store", "private"}):
-        # Frameworks write `public` by themselves when they send a file.
+        # Frameworks add `public` automatically when they send a file.
         kept = (directive.strip() for directive in control.split(",") if directive.strip().lower() != "public")
         changes["Cache-Control"] = _join(*kept, "private")
     return changes

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Noted(Generic[P, T]):
-    """A coroutine method whose calls and errors go into the :class:`~curfew.web.LoginState` of its session."""
+    """Decorates a coroutine method to record its calls and errors in :class:`~curfew.web.LoginState`."""
 
     def __init__(self, method: Callable[Concatenate[Any, P], Awaitable[T]]) -> None:
         @functools.wraps(method)
@@ -39,7 +39,7 @@ class Noted(Generic[P, T]):
 
 
 class _TrackedMethod(functools.partial[Any]):
-    """``iscoroutinefunction`` looks through a ``partial``. Background tasks need that to await the call."""
+    """Extends ``partial`` to satisfy ``iscoroutinefunction``, which background tasks check before awaiting a call."""
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:
         call = super().__call__(*arguments, **options)

@@ -30,7 +30,7 @@ _TCP = (socket.AF_INET, socket.AF_INET6)
 
 
 class CutWarning:
-    """Says once that a cut download looks complete under this server."""
+    """Warns once if an aborted download would look complete under this server."""
 
     def __init__(self) -> None:
         self._has_warned = False
@@ -39,7 +39,7 @@ class CutWarning:
             self._warn("Granian cannot reset a connection")
 
     def check(self, request: WebRequest) -> None:
-        """Looks at the first request with each version of HTTP. Only a request shows the server and its socket."""
+        """Checks the first request of each HTTP version, because only a request exposes the server's socket."""
         if self._has_warned or request.can_cut is None or request.http_version in self._checked_versions:
             return
         self._checked_versions.add(request.http_version)
@@ -56,21 +56,21 @@ class CutWarning:
 
 
 def can_cut_wsgi(environ: Mapping[str, Any]) -> bool:
-    """Whether the client would see that its download was cut."""
+    """Whether the client could detect an aborted download."""
     if environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/") not in HTTP_1_0 and "uwsgi.version" not in environ:
         return True
     try:
         descriptor = _descriptor(environ)
         is_blocking = os.get_blocking(descriptor)
         with socket.socket(fileno=os.dup(descriptor)) as connection:
-            os.set_blocking(descriptor, is_blocking)  # The socket of gevent, or one with a time-out, changes the mode.
+            os.set_blocking(descriptor, is_blocking)  # Sockets with gevent or a timeout change the mode.
             return os.name == "posix" and connection.family in _TCP
     except _INTROSPECTION_ERRORS:
         return False
 
 
 def can_cut_asgi(scope: Mapping[str, Any]) -> bool:
-    """Whether the client would see that its download was cut."""
+    """Whether the client could detect an aborted download."""
     if scope["type"] != "http" or scope.get("http_version") not in HTTP_1_0:
         return True
     with contextlib.suppress(*_INTROSPECTION_ERRORS):
@@ -92,7 +92,7 @@ def reset_wsgi(environ: Mapping[str, Any]) -> None:
         descriptor = _descriptor(environ)
         with socket.socket(fileno=os.dup(descriptor)) as connection:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
-        # Servers shut a socket down before they close it, and that is a proper end. So they get a dead one instead.
+        # Swap in a dead socket, because the server would otherwise shut down the connection gracefully.
         placeholder, other_end = socket.socketpair()
         with placeholder, other_end:
             os.dup2(placeholder.fileno(), descriptor, inheritable=False)
@@ -101,7 +101,7 @@ def reset_wsgi(environ: Mapping[str, Any]) -> None:
 def reset_asgi(scope: Mapping[str, Any]) -> None:
     """Resets the connection of uvicorn, Hypercorn or Daphne. Middleware hides the connection, but not its task."""
     with contextlib.suppress(*_INTROSPECTION_ERRORS):
-        # After an error, Daphne leaves a response open that has begun, whatever the version of HTTP is.
+        # After an error, Daphne leaves a started response open, regardless of the HTTP version.
         for request in _daphne_requests(scope):
             sys.modules["twisted.internet.reactor"].callFromThread(request.transport.abortConnection)
     if scope.get("http_version") not in HTTP_1_0:
@@ -120,7 +120,7 @@ def _transports(scope: Mapping[str, Any]) -> Iterator[Any]:
 
 
 def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
-    """The connection of this request, if the frame is that of its task."""
+    """Returns the request's transport if the frame belongs to the request's task."""
     if frame.f_code.co_name == "run_asgi":
         cycle = frame.f_locals["self"]
         # Each connection has a separate object for this address.

@@ -18,14 +18,13 @@ _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
 _PREFIXES = ("__Host-", "__Secure-")
 TOKENS_MAX = 4
-"""How many session tokens of one request are tried. A browser sends several if their cookies have different paths or
-domains."""
+"""The most tokens to try per request. Browsers send several if the cookies' paths or domains differ."""
 STAND_IN_COOKIE = "curfew_testing"
-"""The cookie that a test gives to its client. It counts only under a stand-in, whatever the settings are."""
+"""The cookie for test clients. It is accepted regardless of the settings, but only with the fake cluster."""
 
 
 def is_session_token(text: str) -> bool:
-    """Whether the text has the form of a session token."""
+    """Whether the string has the format of a session token."""
     return _TOKEN.fullmatch(text) is not None
 
 
@@ -36,12 +35,12 @@ def is_refresh_token(value: object) -> TypeGuard[str]:
 
 @dataclass(frozen=True)
 class SessionCookie:
-    """The settings of the cookie, and the two headers about it."""
+    """Reads ``Cookie`` and builds ``Set-Cookie`` headers according to the settings."""
 
     own_name: str | None = None
     domain: str | None = None
     local_name: str = "session"
-    """The name on plain HTTP at this machine."""
+    """The name used for plain HTTP on localhost."""
     secure: bool | None = None
     same_site: str | None = None
     trusted_origins: frozenset[str] = frozenset()
@@ -63,16 +62,16 @@ class SessionCookie:
             raise wrong_setting("browsers reject this cookie without Secure; remove secure=False")
 
     def name(self, request: WebRequest) -> str:
-        """The name of the cookie. Its prefix has the browser refuse a cookie that was set without HTTPS."""
+        """Returns the cookie name. Its prefix makes browsers reject a cookie that was set without HTTPS."""
         name = self.own_name or (self.local_name if self._is_development(request) else self._secure_name)
         return name + self._suffix
 
     def found(self, request: WebRequest) -> dict[str, str]:
-        """The session tokens of a request, each with the name of its cookie. Other cookies do not count."""
+        """Maps each of the request's tokens to its cookie name."""
         names = [STAND_IN_COOKIE] if _process.fake_cluster else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
-            # Not each request shows whether it has passed a proxy. Applications at localhost share their cookies.
+            # A proxied request can look local, and applications on localhost share their cookies.
             names += [name + self._suffix for name in (self._secure_name, self.local_name, "session")]
         return self._read_tokens(names, request)
 
@@ -89,7 +88,7 @@ class SessionCookie:
         return list(self.found(request))
 
     def is_of_development(self, name: str) -> bool:
-        """Whether only development has a cookie of this name."""
+        """Whether this cookie name is used only in development."""
         return self.own_name is None and name == self.local_name + self._suffix
 
     def crosses_sites(self, request: WebRequest) -> bool:
@@ -105,7 +104,7 @@ class SessionCookie:
         return request.is_safe and self.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins)
 
     def set(self, request: WebRequest, token: str, max_age_seconds: int, name: str | None = None) -> str:
-        """The value of the header ``Set-Cookie`` that stores a session token."""
+        """Returns the ``Set-Cookie`` value that stores a token."""
         name = name or self.name(request)
         is_plain = self._is_development(request) or name != self.name(request)
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
@@ -119,7 +118,7 @@ class SessionCookie:
         return header
 
     def delete(self, request: WebRequest, name: str | None = None) -> str:
-        """The value of the header ``Set-Cookie`` that deletes the cookie."""
+        """Returns the ``Set-Cookie`` value that deletes the cookie."""
         return self.set(request, "", 0, name)
 
     @property

@@ -16,23 +16,23 @@ if TYPE_CHECKING:
 class _Expiry(NamedTuple):
     expires_at: datetime
     pending_max_age: int | None
-    """The ``Max-Age`` that the browser has yet to get."""
+    """The ``Max-Age`` that has not been sent to the browser yet."""
 
 
 class CookieEnds:
-    """The end of each session that this process has seen lately, by the key of its token. Threads may share it."""
+    """A thread-safe cache of recent session expiry times, keyed by token hash."""
 
     def __init__(self) -> None:
         self._expiries: OrderedDict[bytes, _Expiry] = OrderedDict()
         self._lock = threading.Lock()
 
     def note(self, key: bytes, session: Session, *, is_sent: bool = False) -> None:
-        """Notes a session that a node has shown. With ``is_sent``, the browser gets a cookie with its end."""
+        """Records a session's expiry. ``is_sent`` means that the response already updates the cookie."""
         expires_at = _parse_timestamp(session["expires_at"])
         with self._lock:
             entry = self._expiries.pop(key, None)
             if entry is None:
-                # A login gives a lifetime of whole seconds. An extension counts from its own millisecond.
+                # A new session's lifetime is a whole number of seconds, so a fraction indicates an extension.
                 needs_update = (expires_at - _parse_timestamp(session["started_at"])).microseconds != 0
             else:
                 needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
@@ -50,13 +50,13 @@ class CookieEnds:
             return entry.pending_max_age
 
     def forget(self, key: bytes) -> None:
-        """Notes that the browser gets another token. A late response must not bring back this one."""
+        """Removes a replaced token, so that a late response can't restore its cookie."""
         with self._lock:
             self._expiries.pop(key, None)
 
 
 def max_age_of(session: Session) -> int:
-    """Both times are those of the node, so a wrong clock of this machine does no harm."""
+    """Computes ``Max-Age`` from the node's timestamps, so local clock skew has no effect."""
     return max(
         int((_parse_timestamp(session["expires_at"]) - _parse_timestamp(session["last_seen_at"])).total_seconds()), 1
     )

@@ -17,9 +17,9 @@ SERVER_LOGS = ("uvicorn.error", "hypercorn.error", "gunicorn.error", "daphne.ser
 
 
 class SessionHasEnded(ConnectionResetError):
-    """Has the server break the connection. WSGI and ASGI have no other way than an error.
+    """Makes the server abort the connection, which in WSGI and ASGI requires an exception.
 
-    WSGI servers take this kind of error for a client that is gone, and log nothing.
+    WSGI servers treat this error as a client disconnect and don't log it.
     """
 
     def __init__(self) -> None:

@@ -18,7 +18,7 @@ BODY_MAX = 4096
 
 
 async def devices(session: AsyncSession, body: bytes) -> Answer:
-    """Shows the devices of the user, or ends sessions: ``session_id`` names one, and ``others`` means all others."""
+    """Lists the user's devices, or revokes one session (``session_id``) or all other sessions (``others``)."""
     request = session.state.request
     token = session.state.logged_in().token
     if token is None:
@@ -54,7 +54,7 @@ def _json_response(content: Any) -> Answer:
 
 
 def _selection_from_query(path: str) -> dict[str, Any] | None:
-    """Reads ``?end=others`` or ``?end=<id of a session>``."""
+    """Parses ``?end=others`` or ``?end=<session ID>``."""
     end = parse_qs(path.partition("?")[2]).get("end")
     if not end:
         return None
@@ -62,7 +62,7 @@ def _selection_from_query(path: str) -> dict[str, Any] | None:
 
 
 def _selection_from_body(body: bytes, content_type: str) -> dict[str, Any] | None:
-    """Reads a form or JSON; ``None`` if it names nothing to end."""
+    """Parses a form or JSON body. Returns ``None`` if it selects no sessions."""
     try:
         if content_type.startswith("application/json"):
             fields = json.loads(body)

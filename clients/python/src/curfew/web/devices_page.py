@@ -1,4 +1,4 @@
-"""Internal. The HTML of the page "your devices". It has no script, and works without one."""
+"""Internal. The HTML for the "Your devices" page, which needs no JavaScript."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ _DIGEST = base64.b64encode(hashlib.sha256(_STYLE.encode()).digest()).decode()
 POLICY = (
     f"default-src 'none'; style-src 'sha256-{_DIGEST}'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 )
-"""The ``Content-Security-Policy`` of the page: it loads nothing, and no other site can show it in a frame."""
+"""The ``Content-Security-Policy``, which blocks external resources and framing."""
 
 
 def page(devices: list[dict[str, Any]]) -> str:
-    """The page for these devices, the one in use first."""
+    """Renders the page, with the current device first."""
     devices = sorted(devices, key=lambda device: not device["current"])
     has_others = any(not device["current"] for device in devices)
     logout_others_form = (

@@ -12,9 +12,9 @@ from .state import Visitor
 
 
 class MayBeCached:
-    """Stands for ``request._cache_update_cache``, by which Django's caches decide whether they store a page.
+    """Replaces ``request._cache_update_cache``, which Django's caches check before storing a page.
 
-    A cache below the middleware, such as ``cache_page``, gets the response before it has ``Vary`` and ``private``.
+    An inner cache, such as ``cache_page``, sees the response before ``Vary`` and ``private`` are added.
     """
 
     def __get__(self, request: Any, _kind: object = None) -> bool:
@@ -31,13 +31,13 @@ class MayBeCached:
 
 
 def keep_pages_of_users_out() -> None:
-    """Changes each kind of request that a cache can get."""
+    """Patches every request class that a cache can receive."""
     for request_class in (HttpRequest, *_request_wrappers()):
         request_class._cache_update_cache = MayBeCached()  # type: ignore[union-attr]
 
 
 def prove() -> None:
-    """Tries the middleware behind ``cache_page`` and the per-site cache with each kind of request."""
+    """Tests the middleware behind ``cache_page`` and the per-site cache with each request class."""
     for wrap in (lambda request: request, *_request_wrappers()):
         with prove_cache("Django") as trial:
             from django.middleware.cache import CacheMiddleware
@@ -52,7 +52,7 @@ def prove() -> None:
 
 
 def _request_wrappers() -> list[Any]:
-    """``cache_page`` on a method of Django REST framework gets that framework's request."""
+    """On a Django REST framework method, ``cache_page`` receives that framework's request class."""
     try:
         from rest_framework.request import Request
     except ImportError:
@@ -68,4 +68,4 @@ class _ProbeRequest(HttpRequest):
         self.curfew = session
 
     def get_host(self) -> str:
-        return "localhost"  # ALLOWED_HOSTS may lack it.
+        return "localhost"  # Bypasses the ALLOWED_HOSTS check.

@@ -1,6 +1,6 @@
 """Internal. Keeps pages that depend on the session out of Flask-Caching.
 
-It stores a view under its path alone, and looks at no header. It has no hook for other extensions.
+Flask-Caching keys views by path, ignores headers, and has no hook for other extensions.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from .state import Visitor
 
 
 def keep_pages_of_users_out(app: Flask) -> None:
-    """Changes each cache of the application."""
+    """Patches each of the application's caches."""
     for backend in app.extensions.get("cache", {}).values():
         _patch_backend(backend)
 
@@ -39,7 +39,7 @@ def _patch_backend(backend: Any) -> None:
 
 
 def prove() -> None:
-    """Tries both default keys of ``cached``."""
+    """Tests both default key formats of ``cached``."""
     for has_query in (False, True):
         with prove_cache("Flask-Caching") as trial:
             from flask_caching import Cache

@@ -20,24 +20,24 @@ if TYPE_CHECKING:
 
 LEVELS = ("aal1", "aal2", "aal3")
 DECORATORS_MAX = 6
-"""How many decorators between a guard and a function are looked through."""
+"""The maximum number of decorators to unwrap between a guard and a function."""
 _BELOW_A_GUARD: weakref.WeakSet[Any] = weakref.WeakSet()
 """The functions that have ``@login_required`` above their ``def``, and their wrappers in between."""
 
 
 class UnknownOption(SettingsError, TypeError):
-    """A guard has got an option that it does not have. Python raises ``TypeError`` for such a call."""
+    """A guard received an unknown option. It is a ``TypeError``, like any unexpected argument."""
 
 
 class Guard(NamedTuple):
-    """The checked options of a guard."""
+    """A guard's validated options."""
 
     acr: AcrName | None = None
     max_age_seconds: int | None = None
 
     @classmethod
     def of(cls, acr: AcrName | None, max_age_seconds: object, unknown: Mapping[str, object]) -> Guard:
-        """Checks the options, because a mistyped guard would let each user pass."""
+        """Validates the options, because a typo could otherwise admit every user."""
         if unknown:
             message = f"a guard has no option {min(unknown)}; it takes acr and max_age_seconds, and checks no roles"
             raise UnknownOption(message, code="invalid_settings")
@@ -60,9 +60,9 @@ class Guard(NamedTuple):
 
 
 def decorate(protect: Callable[[Any], Any], view: object) -> Any:
-    """The result of ``login_required``: the guarded view, or without a view the decorator.
+    """Returns the guarded view, or the decorator if ``view`` is ``None``.
 
-    A framework that calls a decorator with a request would take its result for a yes. So only a view may be passed.
+    Only views are accepted, because a framework that passed a request would treat the truthy result as permission.
     """
 
     def decorator(app: Any) -> Any:  # ASGI frameworks pass it by this name.
@@ -80,12 +80,12 @@ def decorate(protect: Callable[[Any], Any], view: object) -> Any:
 
 
 def is_below_a_guard(view: object) -> bool:
-    """Whether a route with this view bypasses a ``@login_required``, of whichever framework."""
+    """Whether routing to this view bypasses any framework's ``@login_required``."""
     return inspect.isfunction(view) and view in _BELOW_A_GUARD
 
 
 def callers() -> Iterator[FrameType]:
-    """The running functions, from the innermost one."""
+    """Yields the stack frames, innermost first."""
     frame = inspect.currentframe()
     while frame is not None:
         yield frame
@@ -93,7 +93,7 @@ def callers() -> Iterator[FrameType]:
 
 
 def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int = DECORATORS_MAX) -> list[Any]:
-    """The layers from ``view`` down to a function that the caller defines. It gets its name after its decorators."""
+    """Returns the wrapper chain down to a function that the caller is still decorating, so its name is unbound."""
     if not inspect.isfunction(view) or depth < 0:
         return []
     if view.__code__ in caller.f_code.co_consts:
@@ -107,7 +107,7 @@ def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int 
 
 
 def has_its_name(view: Any) -> bool:
-    """Whether the module of a function has it under its name. A function below a decorator never gets its name."""
+    """Whether the function is bound to its name in its module, which is false if a decorator replaced it."""
     return getattr(inspect.unwrap(view), "__globals__", {}).get(view.__name__) is view
 
 

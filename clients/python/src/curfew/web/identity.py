@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from .nodes import Nodes
 
 REPLACED = "new login in the same browser"
-"""The reason with which a login ends the earlier session of the browser."""
+"""The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
-"""How long the issuer that a node has named counts, while the verifier knows none."""
+"""How long to cache the issuer from a node while the verifier has none."""
 _log = logging.getLogger("curfew")
 
 
@@ -60,7 +60,7 @@ class Identifier:
         self._has_warned_about_clock = False
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
-        """Whether a JWT claims to be of this cluster and for this service. Others belong to the application."""
+        """Whether a JWT claims to be from this cluster and for this service. Others are left to the application."""
         try:
             claims = _decode_unverified(jwt).claims
         except LoginRequired:
@@ -88,7 +88,7 @@ class Identifier:
 
         Raises:
             TokenRefused: The session has ended.
-            Unavailable: No node could answer.
+            Unavailable: No node responded.
         """
         key = key_of(token)
         cached = self.memory.find(key)
@@ -107,7 +107,7 @@ class Identifier:
 
         Raises:
             LoginRequired: The JWT is not valid.
-            Unavailable: The verifier is stale, and no node could answer.
+            Unavailable: The verifier is stale, and no node responded.
         """
         try:
             return Identity(self._verifier.verify(jwt), jwt, None)
@@ -128,7 +128,7 @@ class Identifier:
         return Identity(self._check_while_stale(jwt), jwt, None)
 
     async def again(self, nodes: Nodes, identity: Identity, *, renew: bool = False) -> Identity:
-        """Returns the user of a credential that was accepted before; with ``renew``, under a newer JWT if possible."""
+        """Revalidates a previously accepted credential. With ``renew``, obtains a newer JWT if possible."""
         if identity.token is None:
             return await self.by_jwt(nodes, identity.jwt)
         cached = self.memory.find(key_of(identity.token))
@@ -138,7 +138,7 @@ class Identifier:
         return await self.by_token(nodes, identity.token)
 
     def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
-        """Returns the user of a session that a node has shown just now."""
+        """Builds and caches the identity from a response that a node just returned."""
         jwt = answer.get("session_jwt")
         if jwt is None:  # The session has ended in the meantime.
             raise _credential_error("session_revoked")
@@ -165,7 +165,7 @@ class Identifier:
                 raise _credential_error("session_revoked")
             identity = self._accept(await nodes.client.authenticate(session_token=token), token)
             if identity is None:
-                # This verifier knows of a revocation or a change that the node has not heard of yet.
+                # The verifier has received a revocation or change that this node hasn't applied yet.
                 identity = self._accept(
                     await nodes.client.authenticate(session_token=token, consistency="strict"), token
                 )
@@ -180,7 +180,7 @@ class Identifier:
 
     def _accept(self, response: SessionAnswer, token: str | None) -> Identity | None:
         jwt = response.get("session_jwt")
-        if jwt is None:  # It is the session of a visitor.
+        if jwt is None:  # The session is anonymous.
             raise _credential_error("token_missing")
         if token is not None:
             self.cookie_ends.note(key_of(token), response["session"])
@@ -209,7 +209,7 @@ class Identifier:
         return self._check_while_stale(jwt)
 
     def _check_while_stale(self, jwt: str) -> VerifiedSession:
-        """Verifies without the lease. A node must accept the JWT too; it checks a key that is unknown here."""
+        """Verifies without a lease. A node must also accept the JWT, because the key may be unknown locally."""
         core = self._verifier.core
         session = _decode_unverified(jwt)
         issuers = (str(session.claims.get("iss")),) if core.discovers_issuer else core.issuers
@@ -237,7 +237,7 @@ def _is_signed(keys: Keys, jwt: str) -> bool:
 
 
 def session_id_in(jwt: str) -> str:
-    """The session that a JWT of this cluster names."""
+    """Returns a JWT's session ID without verifying it."""
     return _decode_unverified(jwt).session_id
 
 
@@ -259,10 +259,7 @@ async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
 
 
 async def _should_delete_cookie(nodes: Nodes, token: str, code: str) -> bool:
-    """Whether the browser should forget a refused session token.
-
-    A token that no node knows stays: it may be that of another application, or one that a step-up has replaced.
-    """
+    """Unknown tokens are kept, because they may belong to another application or have been replaced by step-up."""
     if code != "session_revoked":
         return code == "session_expired"
     try:
@@ -281,7 +278,6 @@ def _credential_error(code: str = "token_invalid") -> LoginRequired:
 
 
 def _decode_unverified(jwt: str) -> VerifiedSession:
-    """Reads a JWT, and checks nothing."""
     try:
         header, claims = (_decode_segment(part) for part in jwt.split(".")[:2])
         return VerifiedSession(str(claims["sub"]), str(claims["sid"]), claims, str(header.get("kid", "")))

@@ -1,7 +1,7 @@
 """Internal. Keeps pages that depend on the session out of Litestar's response cache.
 
-That cache stores a page under its path, and looks at no header. Its filter would decide before a stream has read the
-session, so the decision is made where the cache asks for its store.
+The cache keys pages by path and ignores headers. Its filter runs before a stream reads the session, so this module
+intercepts the store lookup instead.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class _NoStore:
 
 @functools.cache
 def keep_pages_of_users_out() -> None:
-    """Changes the cache of each Litestar application in this process, wherever it is mounted."""
+    """Patches the cache for every Litestar application in this process."""
     try:
         from litestar.middleware.response_cache import ResponseCacheMiddleware
     except ImportError:

@@ -10,20 +10,21 @@ from typing import NamedTuple
 
 SESSIONS_MAX = 10_000
 REFUSAL_SECONDS = 60.0
-"""How long a refused session token is refused without asking a node again."""
+"""How long a rejection is cached."""
 
 
 class Refusal(NamedTuple):
-    """Why a session token counts for nothing."""
+    """The reason that a session token was rejected."""
 
     code: str
     is_over: bool
-    """Whether the browser should forget the token. If another login has replaced the session, the browser has a newer
-    cookie already, or gets it in a moment: a late response must not delete that one."""
+    """Whether to delete the cookie. False if a new login replaced the session, because a late response must not delete
+    the new cookie.
+    """
 
 
 class Held(NamedTuple):
-    """What is known about a session token: its JWT, or why it was refused."""
+    """A cache entry: a token's JWT or its rejection."""
 
     jwt: str = ""
     refusal: Refusal | None = None
@@ -31,25 +32,25 @@ class Held(NamedTuple):
 
 
 def key_of(token: str) -> bytes:
-    """The name of a session token in this memory, which never holds the token itself."""
+    """Hashes a session token, so that the cache never contains the token itself."""
     return hashlib.sha256(token.encode()).digest()
 
 
 class JwtMemory:
-    """A bounded memory. Threads may share it."""
+    """A thread-safe LRU cache."""
 
     def __init__(self, sessions_max: int = SESSIONS_MAX) -> None:
         self._sessions_max = sessions_max
         self._entries: OrderedDict[bytes, Held] = OrderedDict()
         self._lock = threading.Lock()
         self.login_at = float("-inf")
-        """When this process has last set a cookie, by the monotonic clock."""
+        """The monotonic time at which this process last set a cookie."""
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def find(self, key: bytes) -> Held | None:
-        """What is known about a session token."""
+        """Returns a token's entry, unless it is an expired rejection."""
         with self._lock:
             entry = self._entries.get(key)
             if entry is None:
@@ -61,23 +62,23 @@ class JwtMemory:
             return entry
 
     def keep(self, key: bytes, jwt: str) -> None:
-        """Remembers the newest JWT of a session."""
+        """Caches a session's newest JWT."""
         with self._lock:
             self._put(key, Held(jwt))
 
     def renew(self, key: bytes, before: Held | None, jwt: str) -> None:
-        """Remembers a JWT that a node has made, unless a change or a logout has come between: that one knows better."""
+        """Caches a renewed JWT, unless a concurrent change or logout has replaced the entry ``before``."""
         with self._lock:
             if self._entries.get(key) == before:
                 self._put(key, Held(jwt))
 
     def refuse(self, key: bytes, refusal: Refusal) -> None:
-        """Remembers that a session token is not valid."""
+        """Caches a rejection."""
         with self._lock:
             self._put(key, Held(refusal=refusal, since=time.monotonic()))
 
     def forget(self, key: bytes) -> None:
-        """Has the next request of the session ask a node."""
+        """Evicts an entry, so that the session's next request calls a node."""
         with self._lock:
             self._entries.pop(key, None)
 

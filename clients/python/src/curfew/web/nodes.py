@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 class _SessionClient(Protocol):
-    """The calls that the decisions make. :class:`~curfew.AsyncClient` has them."""
+    """The subset of :class:`~curfew.AsyncClient` that the session logic uses."""
 
     async def start(self, user_id: str, **options: Unpack[StartRequest]) -> SessionAnswer: ...
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer: ...
@@ -45,20 +45,20 @@ class _SessionClient(Protocol):
 
 
 class Nodes(Protocol):
-    """The nodes, as the decisions see them."""
+    """Access to the cluster, either blocking or asynchronous."""
 
     @property
     def client(self) -> _SessionClient:
-        """What sends requests to the nodes."""
+        """The API client."""
         ...
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Does the work, or waits for the same work of another request."""
+        """Runs ``work``, or joins a concurrent call with the same key."""
         ...
 
 
 def run(steps: Coroutine[Any, Any, T]) -> T:
-    """Runs decisions whose calls block. So they never wait for an event loop."""
+    """Runs a coroutine that only makes blocking calls and therefore never suspends."""
     try:
         steps.send(None)
     except StopIteration as done:
@@ -68,20 +68,20 @@ def run(steps: Coroutine[Any, Any, T]) -> T:
 
 
 class Flights:
-    """The work that requests of the same session share, over threads and event loops."""
+    """Coalesces concurrent calls for the same session across threads and event loops."""
 
     def __init__(self) -> None:
         self._in_flight: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
 
     def join(self, key: bytes) -> tuple[Future[Any], bool]:
-        """Returns the result to wait for, and whether the caller must do the work."""
+        """Returns the shared future, and whether the caller must do the work."""
         candidate: Future[Any] = Future()
         candidate.set_running_or_notify_cancel()
         future = self._in_flight.get().setdefault(key, candidate)
         return future, future is candidate
 
     def land(self, key: bytes, flying: Future[Any], result: Any, error: BaseException | None) -> None:
-        """Gives the result of the work to all that wait for it."""
+        """Delivers the result to all waiters."""
         self._in_flight.get().pop(key, None)
         if error is None:
             flying.set_result(result)
@@ -92,7 +92,7 @@ class Flights:
 
 
 class _BlockingClient:
-    """Each call blocks its thread, and then returns without a wait."""
+    """Wraps a client in coroutines that block instead of suspending."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -119,7 +119,7 @@ class _BlockingClient:
 
 
 class BlockingNodes:
-    """The nodes for threads."""
+    """Cluster access for threads."""
 
     def __init__(self, flights: Flights, options: SettingsOptions) -> None:
         self._flights = flights
@@ -128,7 +128,7 @@ class BlockingNodes:
         self.close = client.close
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Does the work, or waits for the same work of another request."""
+        """See :meth:`Nodes.once`."""
         future, is_first = self._flights.join(key)
         if is_first:
             result = None
@@ -144,7 +144,7 @@ class BlockingNodes:
 
 
 class AsyncNodes:
-    """The nodes for asyncio. Event loops may share it."""
+    """Cluster access for asyncio. Event loops may share it."""
 
     def __init__(self, flights: Flights, options: SettingsOptions) -> None:
         self._flights = flights
@@ -152,7 +152,7 @@ class AsyncNodes:
         self.client = AsyncClient(**options)
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Does the work, or waits for the same work of another request."""
+        """See :meth:`Nodes.once`."""
         future, is_first = self._flights.join(key)
         if is_first:
             # Use a separate task, so that other requests still get the result if this one is canceled.

@@ -1,4 +1,4 @@
-"""Internal. What this package needs to know of a request, whatever the framework is."""
+"""Internal. A framework-independent view of a request."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ if TYPE_CHECKING:
 
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1", "testserver", "testserver.local"})
-"""The last two are where the test clients of Starlette, Django and Litestar pretend to be."""
+"""The last two are used by the Starlette, Django, and Litestar test clients."""
 WEBSOCKET = "WEBSOCKET"
 """The method of a WebSocket handshake. It counts as unsafe, because another site can open one."""
 HTTP_1_0 = frozenset({"1.0", "1"})
-"""Granian writes the second."""
+"""Granian reports HTTP/1.0 as ``1``."""
 _HTTPS = re.compile(r'proto="?https')
 
 
 @dataclass(frozen=True)
 class WebRequest:
-    """A request as the framework sees it, behind the proxies that the framework trusts."""
+    """A request, after the framework has applied any trusted proxy headers."""
 
     method: str
     scheme: str
@@ -32,31 +32,31 @@ class WebRequest:
     client: str | None
     """The IP address of the client."""
     header: Callable[[str], str | None]
-    """Returns a header by its name in lower case; several ``cookie`` headers are one."""
+    """Looks up a header by its lowercase name. Multiple ``cookie`` headers are joined."""
     http_version: str = "1.1"
     reset: Callable[[], None] | None = None
     """Resets the connection, if the server allows it."""
     can_cut: Callable[[], bool] | None = None
-    """Tells whether the client would see that its download was cut."""
+    """Returns whether the client could detect an aborted download."""
 
     @property
     def is_safe(self) -> bool:
-        """Whether the method changes nothing by the rules of HTTP."""
+        """Whether HTTP defines the method as read-only."""
         return self.method in SAFE_METHODS
 
     @property
     def is_local_http(self) -> bool:
-        """Whether this is plain HTTP at this machine, as in development and tests."""
+        """Whether this is plain HTTP on localhost, as in development and tests."""
         return self.scheme in ("http", "ws") and _is_local(self.host)
 
     @property
     def has_local_host(self) -> bool:
-        """Whether ``Host`` names this machine. A proxy that passes on no ``Host`` looks the same."""
+        """Whether ``Host`` is local, which is also true behind a proxy that doesn't forward it."""
         return _is_local(self.host)
 
     @property
     def is_development(self) -> bool:
-        """Whether this is plain HTTP at this machine, without a sign of a proxy."""
+        """Whether this is plain HTTP on localhost, with no sign of a proxy."""
         header = self._lowercase_header
         if not self.is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
             return False
@@ -71,7 +71,7 @@ class WebRequest:
 
     @property
     def names_its_origin(self) -> bool:
-        """Whether it has an ``Origin``. An own page with ``Referrer-Policy: no-referrer`` sends only ``null``."""
+        """Whether ``Origin`` is set, ignoring the ``null`` that same-origin pages send under ``no-referrer``."""
         origin = self._lowercase_header("origin")
         return bool(origin) and not (origin == "null" and self._lowercase_header("sec-fetch-site") == "same-origin")
 
@@ -82,7 +82,7 @@ class WebRequest:
 
     @property
     def is_from_script(self) -> bool:
-        """Whether a page has sent the request by itself, and the user has not navigated."""
+        """Whether the page made this request in the background, rather than by navigating."""
         return self._lowercase_header("sec-fetch-mode") not in ("", "navigate") or bool(
             self._lowercase_header("x-requested-with")
         )
@@ -94,11 +94,11 @@ class WebRequest:
 
     @property
     def wants_html(self) -> bool:
-        """Whether a person waits for a page, and not a script for data."""
+        """Whether the client asks for HTML."""
         return "text/html" in (self.header("accept") or "")
 
     def is_cross_site(self, trusted_origins: Collection[str]) -> bool:
-        """Whether a page of another site has sent this request, so that it may be forged."""
+        """Whether another site sent this request, in which case it may be forged."""
         origin = self.header("origin")
         if origin is not None and origin.lower() in trusted_origins:
             return False
@@ -121,7 +121,7 @@ class WebRequest:
         return site != "cross-site" or is_link
 
     def is_on_site_of(self, origin: str) -> bool:
-        """Whether an origin has the same last two labels as the host. That stands for the list of public suffixes."""
+        """Whether the origin and host share their last two labels, which approximates the Public Suffix List."""
         scheme, _, authority = origin.partition("://")
         return scheme in ("http", "https") and _site(authority) == _site(self.host)
 

@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 USER_AGENT_MAX = 512
-"""How much of ``User-Agent`` a session remembers, characters."""
+"""The maximum number of ``User-Agent`` characters stored in a session."""
 RENEW_AFTER = 0.75
-"""After which part of its lifetime an open stream renews its JWT. The rest is for nodes that do not answer."""
+"""The fraction of a JWT's lifetime after which an open stream renews it. The rest allows for outages."""
 LOOK_SECONDS = 1.0
-"""How often an open connection looks for changed claims."""
+"""How often an open connection checks for changed claims."""
 
 
 class LoginOptions(TypedDict, total=False):
@@ -105,7 +105,7 @@ class AsyncSession(Visitor):
         self._set_cookie(response)
 
     async def _revoke_retired_tokens(self, reason: str) -> None:
-        """These sessions would otherwise return if ``domain`` were changed back."""
+        """These sessions would otherwise become usable again if ``domain`` were changed back."""
         for token in self.state.retired_tokens:
             await self._nodes.client.revoke(session_token=token, reason=reason)
         self.state.retired_tokens = []
@@ -125,7 +125,7 @@ class AsyncSession(Visitor):
             try:
                 return await client.start(user_id, **{**fields, "replaces_token": previous_token})
             except RequestRefused as error:
-                if error.status != 400:  # A node of an earlier release does not know the member.
+                if error.status != 400:  # Older nodes reject `replaces_token` with 400.
                     raise
         try:
             response = await client.start(user_id, **fields)
@@ -315,7 +315,7 @@ class AsyncSession(Visitor):
             self._set_rotating_identity(identity)
 
     async def ended(self) -> None:
-        """Waits until the session has ended. Until then, its JWT is renewed, and its claims follow each change."""
+        """Waits until the session ends, keeping its JWT and claims up to date in the meantime."""
         while (identity := self.state.identity) is not None:
             if await self._wait_for_revocation(identity) and self.state.identity is identity:
                 self.state.end = LoginRequired(
@@ -325,10 +325,7 @@ class AsyncSession(Visitor):
                 return
 
     async def until_ended(self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
-        """Internal. Yields the parts of a long response.
-
-        With the session, an event stream ends, and a download breaks.
-        """
+        """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
         session_end = asyncio.ensure_future(self.time_to_cut())
         iterator = aiter(parts)
         chunk = asyncio.ensure_future(_next_chunk(iterator))
@@ -348,13 +345,13 @@ class AsyncSession(Visitor):
             session_end.cancel()
 
     async def time_to_cut(self) -> None:
-        """Internal. Waits until the session has ended, and a download has had its time to finish."""
+        """Internal. Waits until the session ends, plus a grace period for downloads."""
         await self.ended()
         if not self.state.ends_cleanly:
             await asyncio.sleep(GRACE_SECONDS)
 
     async def goes_on(self, *, renew: bool = False) -> bool:
-        """Internal. Whether the session is active. If no node answers, it counts as active until its JWT expires."""
+        """Internal. Whether the session is active. During an outage, it stays active until its JWT expires."""
         state = self.state
         identity = self.state.identity
         if identity is None or state.end is not None:
@@ -373,7 +370,7 @@ class AsyncSession(Visitor):
         return state.identity is not None and state.end is None
 
     async def _wait_for_revocation(self, identity: Identity) -> bool:
-        """Returns whether the session was revoked, at the latest when it is time to look for a change."""
+        """Waits for up to ``LOOK_SECONDS``, and returns whether the session was revoked."""
         loop = asyncio.get_running_loop()
         wakeup = asyncio.Event()
         codes: list[str] = []
@@ -381,7 +378,7 @@ class AsyncSession(Visitor):
         def on_revocation(code: str) -> None:
             if code == "session_revoked":
                 codes.append(code)
-                with contextlib.suppress(RuntimeError):  # The event loop has ended.
+                with contextlib.suppress(RuntimeError):  # The event loop is closed.
                     loop.call_soon_threadsafe(wakeup.set)
 
         unwatch = self.web.verifier.watch(identity.session, on_revocation)
@@ -394,7 +391,7 @@ class AsyncSession(Visitor):
         return bool(codes)
 
     async def _reload_jwt(self, token: str | None) -> None:
-        """Gets the JWT that has the change. If no node answers, the next request gets it."""
+        """Fetches a JWT that reflects the change. If no node responds, the next request fetches it."""
         if token is not None:
             self.web.identifier.memory.forget(key_of(token))
             with contextlib.suppress(Unavailable):
@@ -403,7 +400,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
-        """Internal. Calls a route of the nodes with the session token of the user."""
+        """Internal. Calls the API with the user's session token."""
         return await self._nodes.client.request(method, path, body, bearer=bearer)
 
     def forget(self) -> None:
@@ -446,7 +443,7 @@ class AsyncSession(Visitor):
 
 
 async def _next_chunk(parts: AsyncIterator[T]) -> list[T]:
-    """The next part, or nothing at the end. A task cannot raise ``StopAsyncIteration``."""
+    """Returns a list with the next chunk, if any, because a task cannot raise ``StopAsyncIteration``."""
     async for chunk in parts:
         return [chunk]
     return []

@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
 HANDLER_PROMPT_SECONDS = 0.1
 NODE_PROMPT_SECONDS = 1.0
-"""A response that took longer deletes no cookie of an ended session: the browser may have a newer one."""
+"""Slower responses don't delete an ended session's cookie, because the browser may have a newer one."""
 
 
 class StepUpNeeded(StepUpRequired):
-    """The user must verify a factor. The response names the requirement, as RFC 9470 says."""
+    """The user must verify a factor. The response states the requirement (RFC 9470)."""
 
     def __init__(self, acr: str | None, max_age_seconds: int | None) -> None:
         super().__init__("verify another factor first", code="reauthentication_required", status=401)
@@ -34,33 +34,33 @@ class StepUpNeeded(StepUpRequired):
 
 @dataclass
 class LoginState:
-    """Who has sent a request, and what its response says about the cookie."""
+    """A request's user and the cookie changes for its response."""
 
     request: WebRequest
     identity: Identity | None = None
     by_cookie: bool = False
     refused: LoginRequired | None = None
-    """Why a credential counted for nothing."""
+    """Why the credential was rejected."""
     set_cookie: str | None = None
-    """The header ``Set-Cookie`` that the response should have; see :meth:`cookie_for`."""
+    """The pending ``Set-Cookie`` value. See :meth:`cookie_for`."""
     has_begun: bool = False
-    """Whether the response has begun, so that it takes no cookie."""
+    """Whether the response has started, after which no cookie can be set."""
     calls: list[Coroutine[Any, Any, Any]] = field(default_factory=list, repr=False)
-    """The calls of the session that may not have started. Without ``await``, they never do."""
+    """Session calls that may not have started, tracked to detect a missing ``await``."""
     error: CurfewError | None = None
-    """The last error that a handler got. Some frameworks make a response with 500 out of it."""
+    """The last error raised in a handler. Some frameworks turn it into a 500 response."""
     tokens: dict[str, str] = field(default_factory=dict, repr=False)
-    """The session tokens in the cookies, each with the name of its cookie. That of an active session is the first."""
+    """Maps each session token to its cookie name. The active session's token comes first."""
     retired_tokens: list[str] = field(default_factory=list, repr=False)
-    """The session tokens under an earlier name of the cookie. They log nobody in, and end at a login or a logout."""
+    """Tokens under the cookie's previous name. They don't authenticate, and a login or logout revokes them."""
     extended_cookie: Callable[[], str | None] | None = field(default=None, repr=False)
-    """Returns the header ``Set-Cookie`` if the session now ends later than its cookie."""
+    """Returns a ``Set-Cookie`` value if the session now outlasts its cookie."""
     bearer: str | None = field(default=None, repr=False)
-    """The credential in ``Authorization``, if it is one of Curfew and its session may be active."""
+    """The Curfew credential in ``Authorization``, if its session may be active."""
     presented_jwt: str | None = field(default=None, repr=False)
     """The Curfew JWT in ``Authorization``, even if it was rejected."""
     deletions: list[str] = field(default_factory=list)
-    """Further headers ``Set-Cookie``, for the other names under which the request has the cookie."""
+    """``Set-Cookie`` values that delete session cookies with other names."""
     is_tidying: bool = False
     """Whether ``set_cookie`` only deletes the cookie of a session that had ended before the request."""
     memory: JwtMemory | None = None
@@ -70,9 +70,9 @@ class LoginState:
     """Whether the response depends on the session."""
     was_read_for_user: bool = False
     end: CurfewError | None = None
-    """Why the session has ended while its connection was open."""
+    """Why the session ended while the connection was open."""
     ends_cleanly: bool = False
-    """Whether the connection is an event stream or a WebSocket. Their clients take no end for a complete body."""
+    """True for event streams and WebSockets, whose clients don't mistake a close for a complete body."""
     is_cut: bool = False
     refresh_token: str | None = field(default=None, repr=False)
     """The new refresh token that the handler must return in the response body."""
@@ -82,34 +82,34 @@ class LoginState:
     """Whether the response body may contain a rotating session's JWT or refresh token."""
 
     def read(self) -> Identity | None:
-        """Returns the user, and notes that the response depends on the session."""
+        """Returns the user and records that the response depends on the session."""
         self.was_read = True
         self.was_read_for_user |= self.identity is not None
         return self.identity
 
     def note_call(self, call: Coroutine[Any, Any, Any]) -> None:
-        """Notes a call that must start before the response begins."""
+        """Records a call that must start before the response does."""
         self.calls = [*filter(_has_not_started, self.calls), call]
 
     def begin_response(self) -> None:
-        """Notes that the response begins, unless a handler has forgotten an ``await``."""
+        """Marks the response as started, or raises if a handler is missing an ``await``."""
         if any(map(_has_not_started, self.calls)):
             self.refuse_missing_await()
         self.has_begun = True
 
     def has_unstarted_check(self) -> bool:
-        """Whether a ``require`` has not started. A stream may keep other calls for later."""
+        """Whether a ``require`` call has not started. Streams may defer other calls."""
         return any(getattr(call, "__name__", "") == "check" and _has_not_started(call) for call in self.calls)
 
     def refuse_missing_await(self) -> NoReturn:
-        """Stops the response."""
-        self.calls = []  # The server may still send its page for errors.
+        """Raises the error for a missing ``await``."""
+        self.calls = []  # Lets the server send its error page.
         raise RuntimeError("a call such as `require` or `logout` had no effect because its `await` is missing")
 
     def cookie_for(self, cache_control: str) -> str | None:
-        """The header ``Set-Cookie`` for a response with this ``Cache-Control``.
+        """Returns the ``Set-Cookie`` value for a response with this ``Cache-Control``.
 
-        A public response stays in caches. They would delete the cookies of other users with it.
+        A public response doesn't delete the cookie, because a cache would replay the deletion to other users.
         """
         is_late = self.is_tidying and not self._can_delete_cookie()
         if self.identity is None and (is_late or caching.is_public(cache_control)):
@@ -117,10 +117,10 @@ class LoginState:
         return self.set_cookie
 
     def finish(self, header: Callable[[str], str | None]) -> tuple[dict[str, str | None], list[str]]:
-        """Takes the headers of the response. Returns those to set, or with ``None`` to remove, and the cookies."""
+        """Returns the response's header changes (``None`` removes a header) and its cookies."""
         self.begin_response()
         self.ends_cleanly = (header("content-type") or "").lower().startswith("text/event-stream")
-        # The response to a logout deletes the cookie in any case, and is not public then.
+        # A logout always deletes the cookie, which makes the response uncacheable.
         cookie = self.cookie_for(header("cache-control") or "") if self.is_tidying else self.set_cookie
         is_private = self.was_read_for_user and not caching.is_public(header("cache-control") or "")
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
@@ -152,7 +152,7 @@ def _has_not_started(call: Coroutine[Any, Any, Any]) -> bool:
 
 
 class Visitor:
-    """What a handler can read. Everything is ``None`` if nobody is logged in."""
+    """A session's read-only attributes. Each is ``None`` if nobody is logged in."""
 
     def __init__(self, state: LoginState) -> None:
         self.state = state
@@ -165,13 +165,13 @@ class Visitor:
 
     @property
     def user_id(self) -> str | None:
-        """The user."""
+        """The user ID."""
         identity = self.state.read()
         return identity.session.user_id if identity else None
 
     @property
     def session_id(self) -> str | None:
-        """The id of the session."""
+        """The session ID."""
         identity = self.state.read()
         return identity.session.session_id if identity else None
 

@@ -1,4 +1,4 @@
-"""A Flask application that has sessions, and nothing else."""
+"""A minimal Flask application."""
 
 from flask import Flask
 

@@ -1,4 +1,4 @@
-"""The Django program of the pages, for servers that load it before they fork. It has a verifier of its own too."""
+"""The documented Django example plus a standalone verifier, for servers that load it before forking."""
 
 import importlib
 import os
@@ -18,7 +18,7 @@ verifier.ready()
 
 
 def worker(request: Request) -> HttpResponse:
-    sum(range(500_000))  # Meanwhile, the other worker takes a request.
+    sum(range(500_000))  # Stay busy, so that the other worker gets a request.
     return HttpResponse(f"{os.getpid()} {verifier.status.fresh} {request.curfew.steps.web.verifier.status.fresh}")
 
 

@@ -1,4 +1,4 @@
-"""`python -m run_uwsgi` is uWSGI."""
+"""Runs uWSGI as `python -m run_uwsgi`."""
 
 import importlib
 

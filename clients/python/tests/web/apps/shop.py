@@ -1,4 +1,4 @@
-"""A FastAPI application that uses everything of this package."""
+"""The FastAPI application that the web tests share."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 async def close_socket(send: Send, code: int, reason: str = "") -> None:
-    """Closes a WebSocket. Daphne refuses the codes 1001 to 2999, so it gets 4008 for 1008."""
+    """Closes a WebSocket. Daphne rejects codes 1001 to 2999, so 1008 becomes 4008 there."""
     try:
         await send({"type": "websocket.close", "code": code, "reason": reason})
     except Exception as error:
@@ -24,7 +24,7 @@ async def close_socket(send: Send, code: int, reason: str = "") -> None:
 
 
 class Socket:
-    """The way of an application's messages to a WebSocket."""
+    """Forwards an application's messages, and closes the WebSocket when the session ends."""
 
     def __init__(self, session: AsyncSession, send: Send) -> None:
         self._session = session
@@ -34,7 +34,6 @@ class Socket:
         session.state.ends_cleanly = True
 
     async def send(self, message: Message) -> None:
-        """Passes on what the application sends."""
         if self.is_cut:
             raise SessionHasEnded
         self._session.state.begin_response()
@@ -45,7 +44,7 @@ class Socket:
             self._watcher = asyncio.create_task(self._close_when_session_ends())
 
     def close(self) -> None:
-        """Ends the watch on the session."""
+        """Stops watching the session."""
         if self._watcher is not None:
             self._watcher.cancel()
 
