@@ -38,6 +38,16 @@ export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "
   actor?: { reason: string } | undefined;
 }
 
+/**
+ * `LoginOptions`, or a type derived from `StartRequest`, which was compatible until both gained a `rotation` field. Only
+ * that field's exact type, `boolean | null`, is let through, so `rotation: true` remains a compile error.
+ */
+interface LoginArgument<Rotation> extends Omit<LoginOptions, "rotation"> {
+  /** See {@link LoginOptions.rotation}. */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` keeps this type assignable to `LoginOptions`.
+  rotation?: LoginOptions["rotation"] | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
+}
+
 /** Changes to a session, as merge patches: `null` removes a field. */
 export interface SessionChanges {
   claims?: Record<string, unknown> | undefined;
@@ -143,6 +153,7 @@ export class RequestSession {
    * Logs the user in. Call it after you have checked the password. Any earlier session in this browser is revoked,
    * which prevents session fixation.
    */
+  login<Rotation>(userId: string, options?: LoginArgument<Rotation>): Promise<void>;
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       const { checker, client, crossSite, loginDefaults } = this.#services;

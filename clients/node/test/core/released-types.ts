@@ -1,10 +1,12 @@
 /** Code that compiled against an earlier release and must keep compiling. `npm run typecheck` checks it; it never runs. */
 /* eslint-disable @typescript-eslint/no-unsafe-argument, @typescript-eslint/no-unsafe-return -- These programs use `any`. */
-import type { Client, Session, SessionsEnded, StartedSession } from "../../src/index.js";
+import type { Client, Session, SessionsEnded, Settings, StartedSession, StartRequest } from "../../src/index.js";
 import type { TestCluster, TestLogin } from "../../src/testing.js";
+import type { LoginOptions, RequestSession } from "../../src/web/index.js";
 
 declare const client: Client;
 declare const cluster: TestCluster;
+declare const requestSession: RequestSession;
 declare const json: string;
 type StoreReport = NonNullable<SessionsEnded["stored_sessions"]>[number];
 
@@ -34,6 +36,18 @@ export async function readSessionTokens(): Promise<string[]> {
   return [session_token, login.sessionToken, login.headers.cookie];
 }
 
+export async function logInWithRequestFields(fields: Omit<StartRequest, "user_id" | "actor" | "factors">): Promise<void> {
+  await requestSession.login("ada", fields);
+  await requestSession.login("ada", { ...fields, factors: ["pwd"] });
+  cluster.login("ada", fields);
+}
+
+declare function recordLogin(userId: string, options?: LoginOptions): Promise<void>;
+export const fakeSession: Pick<RequestSession, "login"> = { login: recordLogin };
+export const inferredLogin: RequestSession["login"] = (userId, options) => recordLogin(userId, options);
+export const forwardLogin = (...args: Parameters<RequestSession["login"]>): Promise<void> => recordLogin(...args);
+export const boundLogin: typeof recordLogin = requestSession.login.bind(requestSession);
+
 // Written with rotation.
 
 export const inferredFake: Client["start"] = (request) => { throw new Error(String(request.rotation)); };
@@ -45,6 +59,21 @@ export async function readRefreshTokens(): Promise<string[]> {
   const parsed = await client.start({ ...JSON.parse(json), rotation: true });
   const login = cluster.login("ada", { ...JSON.parse(json), rotation: "body" });
   return [refresh_token, parsed.refresh_token, login.refreshToken, login.headers.authorization];
+}
+
+export const settings: Settings = { issuer: ["https://old.example", "https://new.example"] };
+export const issuers = typeof settings.issuer === "string" ? [settings.issuer] : settings.issuer?.map((issuer) => issuer.trim());
+export const loginByMode: RequestSession["login"] = (userId, options) => ({ cookie: recordLogin, body: recordLogin })[options?.rotation ?? "body"](userId);
+export const loginWithDefault: RequestSession["login"] = (userId, options) => requestSession.login(userId, { rotation: "body", ...options });
+
+export async function logInWithRotation(options: LoginOptions, isBrowser: boolean): Promise<void> {
+  await requestSession.login("ada", options);
+  await requestSession.login("ada", JSON.parse(json));
+  await requestSession.login("ada", { rotation: isBrowser ? "cookie" : "body" });
+  await requestSession.login("ada", { rotation: undefined });
+  await requestSession.login("ada", isBrowser ? { rotation: "cookie" } : { rotation: "body", ttl_seconds: 60 });
+  // @ts-expect-error A login must specify how the refresh token is delivered.
+  await requestSession.login("ada", { rotation: true });
 }
 
 export async function mistakes(): Promise<[StartedSession, TestLogin, string]> {
