@@ -4,16 +4,28 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from ..testing.routes import Routes
-
 T = TypeVar("T")
 
-fake_cluster: Routes | None = None
+
+class FakeCluster(Protocol):
+    """What clients and verifiers need from a fake cluster.
+
+    ``Call``, ``Settings``, and ``Feed`` are typed as ``Any``, because their modules import this one.
+    """
+
+    def answer(self, call: Any, body: bytes | None, audience: str) -> Any:
+        """Returns the response body for an API call."""
+
+    def open_feed(self, settings: Any) -> Any:
+        """Returns the ``Feed`` for a new verifier."""
+
+
+fake_cluster: FakeCluster | None = None
 """Set by :mod:`curfew.testing`. While it is set, clients and verifiers use it instead of the nodes."""
 
 

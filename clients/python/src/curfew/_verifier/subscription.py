@@ -34,7 +34,7 @@ class Subscription:
         self._follower: Follower | None = None
         self._startup_deadline = 0.0
         fake_cluster = _process.fake_cluster
-        self.feed = fake_cluster.store.feeds.open(settings) if fake_cluster else Feed(settings, Clocks())
+        self.feed: Feed = fake_cluster.open_feed(settings) if fake_cluster else Feed(settings, Clocks())
         self.has_started = fake_cluster is not None or settings.api_key == STAND_IN_KEY
         weakref.finalize(self, _request_stop, self.feed).atexit = False
 

@@ -41,7 +41,7 @@ class StandIn:
 
     def __init__(self) -> None:
         self._routes = Routes()
-        self._previous: Routes | None = None
+        self._previous: _process.FakeCluster | None = None
 
     def __enter__(self) -> Self:
         self._routes = Routes()

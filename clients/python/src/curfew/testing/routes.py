@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from .._calls import Call
+    from .._verifier.feed import Feed
+    from ..settings import Settings
 
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_change|events|exp|iat|iss|jti|may_act|nbf|rev|sid|status|sub|sub_id"
@@ -61,6 +63,10 @@ class Routes:
                 with self.store.lock:
                     return route(self, Asked(unquote("".join(match.groups())), fields, call.bearer, audience))
         raise _unsupported_error(f"{call.method} {path}")
+
+    def open_feed(self, settings: Settings) -> Feed:
+        """Returns the feed for a new verifier."""
+        return self.store.feeds.open(settings)
 
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
         """Validates the fields and stores the session."""
