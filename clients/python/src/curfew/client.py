@@ -42,8 +42,8 @@ class Client:
 
     Example:
         >>> with Client() as client:
-        ...     answer = client.start("ada", claims={"role": "admin"})
-        >>> answer["session_token"]
+        ...     response = client.start("ada", claims={"role": "admin"})
+        >>> response["session_token"]
         'cft_...'
     """
 
@@ -147,7 +147,7 @@ class AsyncClient:
 
     Example:
         >>> async with AsyncClient() as client:
-        ...     answer = await client.start("ada")
+        ...     response = await client.start("ada")
     """
 
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:

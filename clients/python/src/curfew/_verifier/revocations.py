@@ -153,7 +153,7 @@ class Revocations:
         return None
 
     def sweep(self, now_us: int, expired_before_us: int, published: frozenset[str]) -> bool:
-        """Deletes some entries that expired before ``over_us``. Returns whether there were any.
+        """Deletes a batch of expired entries. Returns whether there were any.
 
         A withdrawn key is retained while it is in the key set, because an attacker can sign JWTs with any expiration.
         """

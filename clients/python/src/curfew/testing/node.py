@@ -1,4 +1,4 @@
-"""Real nodes for tests, each on free ports and in a temporary folder.
+"""Real nodes for tests, each on free ports and in a temporary directory.
 
 Internal, except for :class:`RunningNode` and :func:`start_node`.
 """
