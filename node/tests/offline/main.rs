@@ -4,6 +4,7 @@
 mod archive;
 mod golden;
 mod links;
+mod log_targets;
 mod monitoring;
 mod reference;
 mod replay;
