@@ -35,6 +35,7 @@
 //! translates a node's messages into calls on the core, and `client` performs the I/O.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod build_error;
 mod builder;

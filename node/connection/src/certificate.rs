@@ -1,16 +1,13 @@
 //! The certificate and private key of a listener.
 
 use curfew_model::domain::{Timestamp, Validity};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError as Invalid, Error, RootCertStore, ServerConfig};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{Error, ServerConfig};
 use std::fmt;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::Duration;
+use x509_parser::time::ASN1Time;
 
 /// The protocol that TLS clients can negotiate (ALPN).
 const HTTP_1: &[u8] = b"http/1.1";
@@ -142,35 +139,14 @@ fn moment_of(unix_seconds: u64) -> Timestamp {
     Timestamp(unix_seconds.saturating_mul(1_000))
 }
 
-/// From when and until when a certificate is valid. The library reports this only in the errors for
-/// a certificate that is not valid yet or has expired, so the certificate is verified at the
-/// earliest and at the latest possible time.
+/// Returns the start and end of the validity period in Unix seconds.
 fn validity(certificate: &CertificateDer<'_>) -> (Option<u64>, Option<u64>) {
-    let from = match verify_at(certificate, 0) {
-        Some(Invalid::NotValidYetContext { not_before, .. }) => Some(not_before.as_secs()),
-        _ => None,
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
+        return (None, None);
     };
-    let end = match verify_at(certificate, u64::MAX) {
-        Some(Invalid::ExpiredContext { not_after, .. }) => Some(not_after.as_secs()),
-        _ => None,
-    };
-    (from, end)
-}
-
-fn verify_at(certificate: &CertificateDer<'_>, unix_seconds: u64) -> Option<Invalid> {
-    let mut roots = RootCertStore::empty();
-    roots.add(certificate.clone().into_owned()).ok()?;
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
-        .build()
-        .ok()?;
-    let (any_name, now) = (
-        ServerName::IpAddress(Ipv4Addr::LOCALHOST.into()),
-        UnixTime::since_unix_epoch(Duration::from_secs(unix_seconds)),
-    );
-    match verifier.verify_server_cert(certificate, &[], &any_name, &[], now) {
-        Err(Error::InvalidCertificate(invalid)) => Some(invalid),
-        _ => None,
-    }
+    let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).ok();
+    let period = parsed.validity();
+    (seconds(period.not_before), seconds(period.not_after))
 }
 
 #[cfg(test)]
