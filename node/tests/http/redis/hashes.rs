@@ -91,7 +91,7 @@ fn page_views_of_spring_write_nothing() {
     };
     let before = stored(&mut shop);
     for page in 0..50 {
-        let at_ms = now_ms() - page * 7;
+        let at_ms = started_ms + 5_000 - page * 7;
         shop.expect(&[
             (&format!("HMSET {key} lastAccessedTime {at_ms}"), OK),
             (&format!("PEXPIREAT {key} {}", at_ms + IDLE_MS), ":1"),
@@ -99,12 +99,11 @@ fn page_views_of_spring_write_nothing() {
     }
     assert_eq!(stored(&mut shop), before);
     // Spring would end the session early if it saw the stored time.
-    let asked_ms = now_ms();
     let shown = shop.redis.call(&["HGET", &key, "lastAccessedTime"]);
     let shown_ms: u64 = shown.lines().nth(1).unwrap().parse().unwrap();
     assert!(
-        asked_ms - 4_000 < shown_ms && shown_ms < now_ms() + 4_000,
-        "{shown_ms} at {asked_ms}"
+        started_ms + 1_000 < shown_ms && shown_ms < now_ms() + 4_000,
+        "{shown_ms} after a login at {started_ms}"
     );
 }
 

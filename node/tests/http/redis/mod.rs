@@ -103,6 +103,8 @@ fn clients_of_all_frameworks_can_connect() {
 fn answers_are_those_of_redis() {
     let mut client = root_client();
     let (key, other) = (new_key(), new_key());
+    let clock = curfew_platform::clock::Clock::system();
+    let started = clock.boot();
     for (command, answer) in [
         ("GET K", "$-1"),
         ("DEL K", ":0"),
@@ -185,8 +187,11 @@ fn answers_are_those_of_redis() {
         if let (true, Some(asked), Some(left)) =
             (command.starts_with("TTL "), seconds(answer), seconds(&got))
         {
-            // A busy machine takes seconds for a few commands.
-            assert!((asked - 60..=asked).contains(&left), "{command}: {left}");
+            let elapsed = clock.boot().ms_since(started).cast_signed() / 1_000 + 2;
+            assert!(
+                (asked - elapsed..=asked).contains(&left),
+                "{command}: {left}"
+            );
         } else {
             assert_eq!(got, format!("{answer}\r\n"), "{command}");
         }
