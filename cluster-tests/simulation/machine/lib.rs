@@ -14,7 +14,8 @@ mod raft_runtime;
 mod socket;
 
 pub use curfew_store::{
-    LogEntry, LogPos, MEMBERSHIP_BYTES_MAX, Payload, SnapshotMeta, Stats, StoreError, Vote,
+    LogEntry, LogPos, MEMBERSHIP_BYTES_MAX, Payload, RESERVED_BYTES, SnapshotMeta, Stats,
+    StoreError, Vote,
 };
 pub use disk::log::{Log, LogBounds, LogEvent};
 pub use disk::snapshots::{SnapshotFile, Snapshots};

@@ -15,7 +15,7 @@ const LOG_TARGET: &str = "curfew_consensus::store::health";
 /// The space that a snapshot must leave free, bytes. A snapshot that fills the disk would stop the log.
 const SNAPSHOT_LEAVES_BYTES: u64 = 32 << 20;
 /// The free space that is reserved for the log entries of revocations, deletions, and maintenance.
-pub(crate) const RESERVED_BYTES: u64 = 8 << 20;
+pub const RESERVED_BYTES: u64 = 8 << 20;
 /// How far above its limits the free space begins to be scarce, bytes.
 const SCARCE_BYTES: u64 = 64 << 20;
 
@@ -80,11 +80,11 @@ impl Health {
         self.free_space() >= self.0.floor_bytes
     }
 
-    /// Claims space for a write below the floor, unless that would leave too little for
-    /// revocations. The claim counts against the free space until the next measurement.
+    /// Claims space for a write below the floor, unless that would leave fewer than `keep_free`
+    /// bytes. The claim counts against the free space until the next measurement.
     #[must_use]
-    pub fn try_claim(&self, bytes: u64) -> bool {
-        let claim = |free: u64| free.checked_sub(bytes).filter(|&it| it >= RESERVED_BYTES);
+    pub fn try_claim(&self, bytes: u64, keep_free: u64) -> bool {
+        let claim = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);
         let free = &self.0.free_bytes;
         free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
             .is_ok()

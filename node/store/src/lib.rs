@@ -49,7 +49,7 @@ pub use disk::{RealSync, Syncer};
 pub use entry::LogPos;
 pub use entry::{LogEntry, Payload, Vote};
 pub use error::{DiskFull, OpenError, StoreError};
-pub use health::{Health, Stats};
+pub use health::{Health, RESERVED_BYTES, Stats};
 pub use history::HistoryFile;
 pub use log::{Log, LogBounds};
 pub use new::NewStore;

@@ -216,9 +216,12 @@ mod tests {
     fn claims_add_up_and_leave_the_reserve() {
         let health = Health::new(64 << 20);
         health.set_free_space(10 << 20);
-        assert!(!health.try_claim(u64::MAX));
-        assert!(health.try_claim(1 << 20) && health.try_claim(1 << 20));
-        assert!(!health.try_claim(1));
+        assert!(!health.try_claim(u64::MAX, crate::RESERVED_BYTES));
+        assert!(
+            health.try_claim(1 << 20, crate::RESERVED_BYTES)
+                && health.try_claim(1 << 20, crate::RESERVED_BYTES)
+        );
+        assert!(!health.try_claim(1, crate::RESERVED_BYTES));
     }
 
     #[test]

@@ -240,8 +240,9 @@ impl Health {
         self.free_space() >= FLOOR_BYTES
     }
 
-    pub fn try_claim(&self, bytes: u64) -> bool {
-        self.free_space() >= bytes
+    pub fn try_claim(&self, bytes: u64, keep_free: u64) -> bool {
+        // The simulated reserve never runs out.
+        keep_free < curfew_store::RESERVED_BYTES || self.free_space() >= bytes
     }
 
     pub fn snapshot_room(&self) -> u64 {

@@ -7,7 +7,7 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use cluster_tests::{binary, clock};
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::PermissionsExt as _;
 
 #[test]
@@ -43,6 +43,7 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         "SET p:lock 1 EX 3600",
         "SET sess:viewed 1 EX 3600",
         r#"SET sess:login {"cookie":{},"passport":{"user":"bob"}}"#,
+        r#"SET sess:unidentified {"cookie":{},"patron":"cy"}"#,
         "HSET p:hash a 1 b 2",
         &format!("SET sess:big {}", "x".repeat(60_000)),
     ] {
@@ -105,12 +106,35 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         cluster.data_dir(1).display()
     );
     let mut filler = fs::File::create(filler).expect("a file on the node's disk");
-    wait_for("only the reserve is left", || {
-        let disk = rustix::fs::fstatvfs(&filler).expect("the free space");
-        let excess = (disk.f_bavail * disk.f_frsize).saturating_sub(2 << 20);
-        io::copy(&mut io::repeat(0).take(excess), &mut filler).expect("written");
-        (excess == 0 && cluster.metric(1, "curfew_store_free_bytes") < 3e6).then_some(())
-    });
+    let mut leave_free = |bytes: u64| {
+        wait_for("the node sees the remaining space", || {
+            let disk = rustix::fs::fstatvfs(&filler).expect("the free space");
+            let length = filler.seek(SeekFrom::End(0)).expect("a seekable file");
+            let free = disk.f_bavail * disk.f_frsize;
+            if free > bytes {
+                io::copy(&mut io::repeat(0).take(free - bytes), &mut filler).expect("written");
+            } else {
+                filler
+                    .set_len(length.saturating_sub(bytes - free))
+                    .expect("truncated");
+            }
+            let measured = cluster.metric(1, "curfew_store_free_bytes") as u64;
+            (measured.abs_diff(bytes) < 32 << 10).then_some(())
+        });
+    };
+    // The writes above have used part of the reserve.
+    resize_disk(&cluster, 1, 62);
+    leave_free(7 << 20);
+    assert!(is_rejected("PERSIST sess:viewed"));
+    assert!(!is_rejected(r#"SET sess:unidentified {"cookie":{}}"#));
+
+    leave_free(128 << 10);
+    assert!(
+        is_rejected("DEL sess:big"),
+        "an exhausted reserve must not crash the node"
+    );
+
+    leave_free(2 << 20);
     let expiry = run("PEXPIRETIME sess:viewed");
     let value = || RedisAnswer::Value(Some("1".into()));
     for (command, expected) in [

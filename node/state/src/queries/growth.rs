@@ -17,9 +17,12 @@ const TTL_ROUNDING_MS: u64 = 1_000;
 /// How a command uses disk space, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiskUse {
-    /// Revokes, deletes, or maintains the cluster. Only these commands may use the disk reserve.
+    /// Revokes, deletes, or maintains the cluster. These commands may use the whole disk reserve.
     Minimal,
-    /// Adds no application data, but must not use the reserve. Examples are renewals and `HDEL`.
+    /// Deletes part of a session whose user is unknown, which may be a logout. These commands may
+    /// use part of the reserve.
+    PossibleLogout,
+    /// Adds no application data, but must not use the reserve. Renewals are an example.
     Rewrite,
     /// Adds application data.
     Growth,
@@ -61,7 +64,6 @@ impl State {
             | Command::NoteApiKeys(_)
             | Command::CreateApiKey(_)
             | Command::AddApplication(_)
-            | Command::SetFields(_)
             | Command::OpenImport(_)
             | Command::AddProvider(_) => DiskUse::Rewrite,
 
@@ -88,6 +90,7 @@ impl State {
             | Command::RecoverClock(_)
             | Command::SetPolicy(_)
             | Command::SetSettings(_)
+            | Command::SetFields(_)
             | Command::SetIssuer(_)
             | Command::SetJwtTyp(_)
             | Command::SetAuditEntriesMax(_)
@@ -123,13 +126,14 @@ impl State {
             StoredWrite::Renew(renew) => self.renewal_disk_use(renew, now),
             StoredWrite::End(_) => DiskUse::Minimal,
         };
-        let ends_session = |write: &StoredWrite| {
-            matches!(write, StoredWrite::End(_) | StoredWrite::Store(_))
-                && disk_use(write) == DiskUse::Minimal
-        };
+        let possible_logouts = writes
+            .iter()
+            .filter(|write| matches!(write, StoredWrite::End(_) | StoredWrite::Store(_)));
         match writes.iter().map(disk_use).max() {
             // A renewal must not block a logout in the same transaction.
-            Some(DiskUse::Rewrite) => DiskUse::minimal_if(writes.iter().any(ends_session)),
+            Some(highest) if highest < DiskUse::Growth => {
+                possible_logouts.map(disk_use).min().unwrap_or(highest)
+            }
             highest => highest.unwrap_or(DiskUse::Minimal),
         }
     }
@@ -166,10 +170,12 @@ impl State {
         let old = self.data(session.rev);
         if is_logout {
             DiskUse::minimal_if(self.blocking_tombstone(Some(&session), store).is_none())
-        } else if old.is_some_and(|old| store.data.0.len() < old.data.0.len()) {
-            DiskUse::Rewrite
-        } else {
+        } else if old.is_none_or(|old| store.data.0.len() >= old.data.0.len()) {
             DiskUse::Growth
+        } else if store.user_id.is_none() || store.facts.is_unreadable {
+            DiskUse::PossibleLogout
+        } else {
+            DiskUse::Rewrite
         }
     }
 

@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     #[cfg(test)]
-    pub(crate) fn local(&self) -> &crate::raft::peers::local::Local {
+    pub(crate) fn local(&self) -> &Arc<crate::raft::peers::local::Local> {
         &self.0.local
     }
 

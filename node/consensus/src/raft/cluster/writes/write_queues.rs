@@ -17,6 +17,7 @@ use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
 use curfew_state::DiskUse;
+use curfew_store::RESERVED_BYTES;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::{WriteOption, WriteResult};
@@ -361,22 +362,24 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
     /// An estimate of the space that a changed row takes in the next checkpoint.
     const ROW_BYTES: usize = 512;
+    /// Not even a revocation may use this space, because a failed write would crash the node.
+    const FREE_BYTES_MIN: u64 = 256 << 10;
     let Ok(request) = codec::decode::<Request>(body) else {
         return true;
     };
     let disk_use = local.view.read().disk_use(&request.command, now);
-    match disk_use {
-        DiskUse::Minimal => false,
-        DiskUse::Rewrite => {
-            let rows = match &request.command {
-                Command::Touch(touch) => touch.seen.len(),
-                _ => 1,
-            };
-            let bytes = body.len() + rows * ROW_BYTES;
-            !local.store.health.try_claim(bytes as u64)
-        }
-        DiskUse::Growth => true,
-    }
+    let keep_free = match disk_use {
+        DiskUse::Minimal => FREE_BYTES_MIN,
+        DiskUse::PossibleLogout => RESERVED_BYTES / 4 * 3,
+        DiskUse::Rewrite => RESERVED_BYTES,
+        DiskUse::Growth => return true,
+    };
+    let rows = match &request.command {
+        Command::Touch(touch) => touch.seen.len(),
+        _ => 1,
+    };
+    let bytes = body.len() + rows * ROW_BYTES;
+    !local.store.health.try_claim(bytes as u64, keep_free)
 }
 
 /// Whether the request must wait until the leader knows the time. With the time from before an outage, a
@@ -462,5 +465,19 @@ mod tests {
         // A write gives its room back when it has its result.
         drop(waiting.waiting.try_recv().expect("the first write"));
         assert!(queue.push(megabyte).is_some());
+    }
+
+    #[tokio::test]
+    async fn writes_have_unknown_outcomes_if_raft_stops_during_their_batch() {
+        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
+        let outcomes = [(); 2].map(|()| queue.push(Bytes::new()).unwrap());
+        let mut writes = Vec::new();
+        waiting.take(&mut writes).await;
+        // Like openraft's stream, this one panics if it is polled after its end.
+        let results = futures::stream::unfold((), |()| async { None });
+        send_endings(results.boxed(), waiting.batch(&mut writes).1).await;
+        for outcome in outcomes {
+            assert!(matches!(outcome.await.ending, ProposalResult::Unknown(())));
+        }
     }
 }

@@ -199,3 +199,36 @@ impl<S> Drop for Pipeline<'_, S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::engine::types::from_entry;
+    use crate::raft::testing::{Plan, TestNode};
+    use curfew_store::{LogEntry, Payload};
+    use openraft::async_runtime::WatchReceiver as _;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn stream_ends_below_the_retention_floor() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let local = leader.cluster.local();
+        let vote = local.raft().unwrap().metrics().borrow_watched().vote;
+        local.retention_floor.store(10, Ordering::Relaxed);
+        for (index, is_sent) in [(9, false), (10, true)] {
+            let entry = LogEntry {
+                at: LogPos { term: 1, index },
+                payload: Payload::Blank,
+            };
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: vec![from_entry(entry).unwrap()],
+                leader_commit: None,
+            };
+            let mut sender = AppendSender::new(local.clone(), 2);
+            let responses = sender.stream(String::new(), stream::iter([request]));
+            assert_eq!(responses.count().await, 1);
+            assert_eq!(sender.carries_entries, is_sent);
+        }
+    }
+}

@@ -103,3 +103,47 @@ async fn run_blocking<T: Send + 'static>(
 fn rejection(cause: impl Display) -> WireError {
     WireError::Refused(cause.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::peers::handshake::dial_member;
+    use crate::raft::peers::wire::{ConnectionKind, PROTOCOL};
+    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use openraft::async_runtime::WatchReceiver as _;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn repeated_offer_needs_no_disk_space() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let member = TestNode::joining(Plan::new(2), &leader).await;
+        leader.add_learner(&member).await;
+        let index = leader.cluster.applied();
+        wait_for("the member catches up", || {
+            member.cluster.applied() >= index
+        })
+        .await;
+        member.cluster.snapshot().await.unwrap();
+        let installed = member.cluster.local().store.snapshots.newest().unwrap();
+
+        let local = leader.cluster.local();
+        let vote = to_vote(&local.raft().unwrap().metrics().borrow_watched().vote);
+        let address = local.member(2).unwrap().peer;
+        for is_repeated in [true, false] {
+            let mut meta = installed.meta().clone();
+            meta.last.as_mut().unwrap().index += u64::from(!is_repeated);
+            let frames = dial_member(local, 2, &address, ConnectionKind::Snapshot(())).await;
+            let mut link = Link::new(frames.unwrap(), PROTOCOL);
+            link.queue(&SnapshotOffer {
+                vote,
+                meta,
+                bytes: 1 << 60,
+            })
+            .unwrap();
+            let response = link.receive(None).await.unwrap();
+            assert_eq!(
+                matches!(response, SnapshotAnswer::Installed(_)),
+                is_repeated
+            );
+        }
+    }
+}
